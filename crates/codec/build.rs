@@ -32,18 +32,23 @@ fn implement(code: &mut String, found: &Struct) -> std::fmt::Result {
         let fields: String = found.fields.iter().map(|(rust, _)| format!("{rust}: Part::zero(), ")).collect();
         format!("Self {{ {fields}}}")
     };
-    let arms = |call: &str| -> String {
-        found.fields.iter().enumerate().map(|(at, (rust, _))| format!("            {at} => self.{rust}.{call}(),\n")).collect()
-    };
+    assert!(names.len() <= 62, "{name} has more fields than `Fields::given` has bits for");
+    let each =
+        |write: fn(usize, &str) -> String| -> String { found.fields.iter().enumerate().map(|(at, (rust, _))| write(at, rust)).collect() };
+    let views = each(|at, rust| format!("            {at} => self.{rust}.view(),\n"));
+    let parts = each(|at, rust| format!("            {at} => Some(&mut self.{rust}),\n"));
+    let given = each(|at, rust| format!(" | u64::from(self.{rust}.is_given()) << {at}"));
     write!(
         code,
         "impl Fields for {path} {{\n    \
              fn about(&self) -> &'static About {{\n        \
-                 const ABOUT: About = About {{ name: {name:?}, kind: {kind}, fields: &{names:?}, required: &{:?} }};\n        \
+                 static ABOUT: About = About {{ name: {name:?}, kind: {kind}, fields: &{names:?}, required: &{:?} }};\n        \
                  &ABOUT\n    \
              }}\n    \
-             fn field(&self, at: usize) -> View<'_> {{\n        match at {{\n{}            _ => View::None,\n        }}\n    }}\n    \
-             fn field_slot(&mut self, at: usize) -> Slot<'_> {{\n        match at {{\n{}            _ => Slot::None,\n        }}\n    }}\n\
+             fn field(&self, at: usize) -> View<'_> {{\n        match at {{\n{views}            _ => View::None,\n        }}\n    }}\n    \
+             fn field_mut(&mut self, at: usize) -> Option<&mut dyn AnyPart> {{\n        match at {{\n{parts}            _ => None,\n        }}\n    }}\n    \
+             #[allow(clippy::identity_op, clippy::precedence)]\n    \
+             fn given(&self) -> u64 {{ 0{given} }}\n\
          }}\n\
          impl Part for {path} {{\n    \
              fn zero() -> Self {{ {zero} }}\n    \
@@ -51,7 +56,5 @@ fn implement(code: &mut String, found: &Struct) -> std::fmt::Result {
              fn slot(&mut self) -> Slot<'_> {{ Slot::Fields(self) }}\n\
          }}\n",
         found.required,
-        arms("view"),
-        arms("slot"),
     )
 }

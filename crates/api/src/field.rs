@@ -11,19 +11,31 @@ impl Path {
         Self(root.to_owned())
     }
 
+    fn with(&self, before: char, text: &str, after: Option<char>) -> Self {
+        let mut path = String::with_capacity(self.0.len() + text.len() + 2);
+        path.push_str(&self.0);
+        path.push(before);
+        path.push_str(text);
+        path.extend(after);
+        Self(path)
+    }
+
     /// The path of a struct field below this one.
     pub fn child(&self, name: &str) -> Self {
-        if self.0.is_empty() { Self(name.to_owned()) } else { Self([&self.0, ".", name].concat()) }
+        if self.0.is_empty() { Self(name.to_owned()) } else { self.with('.', name, None) }
     }
 
     /// The path of a list element.
     pub fn index(&self, index: usize) -> Self {
-        Self(format!("{}[{index}]", self.0))
+        match "0123456789".get(index..index.saturating_add(1)) {
+            Some(digit) => self.key(digit),
+            None => self.key(&index.to_string()),
+        }
     }
 
     /// The path of a map entry.
     pub fn key(&self, key: &str) -> Self {
-        Self([&self.0, "[", key, "]"].concat())
+        self.with('[', key, Some(']'))
     }
 
     pub fn as_str(&self) -> &str {

@@ -52,6 +52,12 @@ pub fn parse(text: &str) -> Result<Amount, QuantityError> {
     Ok(Amount { nanos, format })
 }
 
+/// Whether it is `100m`, `64Mi` or the like, as most are: a whole number of thousandths that is written as it would be printed. `false`: perhaps not.
+pub fn is_plainly_canonical(text: &str) -> bool {
+    let (digits, suffix) = take_while(text, |c| c.is_ascii_digit());
+    (1..=3).contains(&digits.len()) && !digits.starts_with('0') && matches!(suffix, "" | "m" | "k" | "M" | "G" | "Ki" | "Mi" | "Gi")
+}
+
 struct Parts<'a> {
     negative: bool,
     whole: &'a str,
@@ -413,5 +419,13 @@ mod tests {
                 proptest::prop_assert_eq!(again.to_string(), shown);
             }
         }
+    }
+
+    #[test]
+    fn what_is_plainly_canonical_stays_as_it_is() {
+        let texts = (0..1100).flat_map(|number| ["", "u", "m", "k", "M", "G", "Ki", "Mi", "Gi"].map(|suffix| format!("{number}{suffix}")));
+        let plain: Vec<String> = texts.filter(|text| is_plainly_canonical(text)).collect();
+        assert_eq!(plain.len(), 999 * 8);
+        plain.iter().for_each(|text| assert_eq!(parse(text).unwrap().round_up_milli().to_string(), *text));
     }
 }

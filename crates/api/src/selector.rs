@@ -67,7 +67,11 @@ impl Requirement {
     }
 
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        let value = labels.get(&self.key);
+        self.allows(labels.get(&self.key).map(String::as_str))
+    }
+
+    /// `value`: of the label with its key.
+    fn allows(&self, value: Option<&str>) -> bool {
         let bound = || self.values.first().and_then(|v| v.parse::<i64>().ok());
         let number = || value.and_then(|v| v.parse::<i64>().ok());
         match self.operator {
@@ -179,6 +183,11 @@ impl Selector {
 
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         self.requirements.as_ref().is_some_and(|all| all.iter().all(|requirement| requirement.matches(labels)))
+    }
+
+    /// As `matches`, for labels that are kept otherwise.
+    pub fn matches_by<'l>(&self, label: impl Fn(&str) -> Option<&'l str>) -> bool {
+        self.requirements.as_ref().is_some_and(|all| all.iter().all(|requirement| requirement.allows(label(&requirement.key))))
     }
 
     /// As `matches`, for labels that may be absent.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use crate::Quantity;
-use crate::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeSpec, Pod};
+use crate::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeSpec, Pod, Volume};
 use crate::meta::v1::ObjectMeta;
 use crate::selector::Selector;
 
@@ -84,17 +84,21 @@ fn bytes(amounts: Option<&BTreeMap<String, Quantity>>) -> Option<i64> {
 
 /// The names of the claims that the pod mounts; true for one that is made for an ephemeral volume of this pod.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = (String, bool)> + '_ {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|volume| match &volume.persistent_volume_claim {
+    claims_among(&pod.metadata, pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default())
+}
+
+/// The same, of the volumes of the pod with this metadata.
+pub fn claims_among<'p>(pod: &'p ObjectMeta, volumes: &'p [Volume]) -> impl Iterator<Item = (String, bool)> + 'p {
+    volumes.iter().filter_map(|volume| match &volume.persistent_volume_claim {
         Some(source) => Some((source.claim_name.clone(), false)),
-        None => volume.ephemeral.as_ref().map(|_| (format!("{}-{}", pod.metadata.name.as_deref().unwrap_or_default(), volume.name), true)),
+        None => volume.ephemeral.as_ref().map(|_| (format!("{}-{}", pod.name.as_deref().unwrap_or_default(), volume.name), true)),
     })
 }
 
 /// Whether a claim was made for an ephemeral volume of this pod, and is not just one of that name.
-pub fn is_owned_by(claim: &PersistentVolumeClaim, pod: &Pod) -> bool {
+pub fn is_owned_by(claim: &PersistentVolumeClaim, pod: &ObjectMeta) -> bool {
     let owners = claim.metadata.owner_references.iter().flatten();
-    owners.into_iter().any(|owner| owner.controller == Some(true) && Some(&owner.uid) == pod.metadata.uid.as_ref())
+    owners.into_iter().any(|owner| owner.controller == Some(true) && Some(&owner.uid) == pod.uid.as_ref())
 }
 
 /// The volume that somebody set apart for the claim.

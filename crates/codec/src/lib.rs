@@ -2,7 +2,10 @@
 //! every crate that names a format. Must not know what the types mean.
 
 mod part;
+mod quick;
 mod read;
+mod scan;
+pub mod text;
 mod types;
 mod write;
 
@@ -14,7 +17,9 @@ use serde::de::DeserializeSeed;
 pub use serde_json::Error;
 use serde_json::Value;
 
-use self::part::{About, Fields, Part, Slot, View};
+pub use self::part::{About, AnyPart, Fields, List, Map, Part, Slot, View, places};
+pub use self::quick::Manner;
+pub use self::scan::Cursor;
 
 /// A type that has JSON code of its own. Generic code asks for this, not for serde's traits.
 pub trait Codec: Sized {
@@ -30,35 +35,78 @@ pub trait Codec: Sized {
     fn encode(&self) -> Vec<u8>;
 
     fn encode_value(&self) -> Value;
+
+    /// For what works on all types alike. `None`: the type is read and written by code of its own.
+    fn parts(&self) -> Option<&dyn Fields> {
+        None
+    }
+
+    fn parts_mut(&mut self) -> Option<&mut dyn Fields> {
+        None
+    }
+}
+
+/// Reads a text into a zero, but for one field. Not generic: there is one such piece of code.
+fn fill(own: &mut dyn AnyPart, skipped: read::Skipped, json: &[u8]) -> Result<(), Error> {
+    let quickly = |mut from: Cursor<'_>| Manner::Lenient.fill_without(own.slot(), skipped, &mut from).and_then(|()| from.end());
+    if Cursor::of(json).and_then(quickly).is_some() {
+        return Ok(());
+    }
+    own.clear();
+    let mut given = serde_json::Deserializer::from_slice(json);
+    read::without(own.slot(), skipped, &mut given)?;
+    given.end()
+}
+
+fn fill_from_value(own: Slot<'_>, value: &Value) -> Result<(), Error> {
+    own.deserialize(value)
+}
+
+impl View<'_> {
+    pub fn to_json(self) -> String {
+        let mut json = String::with_capacity(if matches!(self, Self::Fields(_)) { 1024 } else { 0 });
+        self.write(&mut json);
+        json
+    }
+
+    pub fn to_value(self) -> Value {
+        serde_json::to_value(self).expect(WRITES)
+    }
 }
 
 impl<T: Part> Codec for T {
     fn decode(json: &[u8]) -> Result<Self, Error> {
-        let (mut own, mut given) = (T::zero(), serde_json::Deserializer::from_slice(json));
-        own.slot().deserialize(&mut given)?;
-        given.end()?;
+        let mut own = T::zero();
+        fill(&mut own, &[], json)?;
         Ok(own)
     }
 
     fn decode_unowned(json: &[u8]) -> Result<Self, Error> {
-        let (mut own, mut given) = (T::zero(), serde_json::Deserializer::from_slice(json));
-        read::without(own.slot(), OWNERS, &mut given)?;
-        given.end()?;
+        let mut own = T::zero();
+        fill(&mut own, OWNERS, json)?;
         Ok(own)
     }
 
     fn decode_value(value: &Value) -> Result<Self, Error> {
         let mut own = T::zero();
-        own.slot().deserialize(value)?;
+        fill_from_value(own.slot(), value)?;
         Ok(own)
     }
 
     fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.view()).expect(WRITES)
+        self.view().to_json().into_bytes()
     }
 
     fn encode_value(&self) -> Value {
-        serde_json::to_value(self.view()).expect(WRITES)
+        self.view().to_value()
+    }
+
+    fn parts(&self) -> Option<&dyn Fields> {
+        if let View::Fields(fields) = self.view() { Some(fields) } else { None }
+    }
+
+    fn parts_mut(&mut self) -> Option<&mut dyn Fields> {
+        if let Slot::Fields(fields) = self.slot() { Some(fields) } else { None }
     }
 }
 
@@ -97,9 +145,8 @@ impl<K: Resource> Codec for PartialObjectMeta<K> {
     }
 
     fn decode_unowned(json: &[u8]) -> Result<Self, Error> {
-        let (mut head, mut given) = (Head::default(), serde_json::Deserializer::from_slice(json));
-        read::without(Slot::Fields(&mut head), OWNERS, &mut given)?;
-        given.end()?;
+        let mut head = Head::default();
+        fill(&mut head, OWNERS, json)?;
         Ok(Self { types: Some(head.types), metadata: head.metadata, _phantom: PhantomData })
     }
 
@@ -136,12 +183,30 @@ impl Fields for Head {
         }
     }
 
-    fn field_slot(&mut self, at: usize) -> Slot<'_> {
-        match at {
-            0 => self.types.api_version.slot(),
-            1 => self.types.kind.slot(),
-            _ => self.metadata.slot(),
-        }
+    fn field_mut(&mut self, at: usize) -> Option<&mut dyn AnyPart> {
+        Some(match at {
+            0 => &mut self.types.api_version,
+            1 => &mut self.types.kind,
+            _ => &mut self.metadata,
+        })
+    }
+
+    fn given(&self) -> u64 {
+        0b111
+    }
+}
+
+impl Part for Head {
+    fn zero() -> Self {
+        Self::default()
+    }
+
+    fn view(&self) -> View<'_> {
+        View::Fields(self)
+    }
+
+    fn slot(&mut self) -> Slot<'_> {
+        Slot::Fields(self)
     }
 }
 

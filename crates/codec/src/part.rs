@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::Value;
 
+#[derive(Clone, Copy)]
 pub enum View<'v> {
     /// Nothing is written of it.
     None,
@@ -28,7 +29,7 @@ pub enum View<'v> {
     Json(&'v Value),
 }
 
-/// Where a value goes that is about to be read. What is optional is there from now on.
+/// Where a value goes that is about to be read. What is optional is there from now on; what was there stays.
 pub enum Slot<'s> {
     None,
     Bool(&'s mut bool),
@@ -56,6 +57,23 @@ pub trait Part {
     fn view(&self) -> View<'_>;
 
     fn slot(&mut self) -> Slot<'_>;
+
+    /// Whether anything is written of it.
+    fn is_given(&self) -> bool {
+        true
+    }
+}
+
+/// A part of whatever type.
+pub trait AnyPart: Part {
+    /// What is optional goes, all else becomes its zero.
+    fn clear(&mut self);
+}
+
+impl<T: Part> AnyPart for T {
+    fn clear(&mut self) {
+        *self = T::zero();
+    }
 }
 
 /// What is the same for all values of a type with fields.
@@ -63,9 +81,33 @@ pub struct About {
     pub name: &'static str,
     /// apiVersion and kind, which are no fields.
     pub kind: Option<(&'static str, &'static str)>,
-    /// Their names in JSON.
+    /// Their names in JSON: 62 at most.
     pub fields: &'static [&'static str],
     pub required: &'static [&'static str],
+}
+
+impl About {
+    pub fn place(&self, name: &str) -> Option<usize> {
+        self.place_after(name, 0)
+    }
+
+    /// Quicker where the field is at `next` or soon behind it: most texts have fields in their order.
+    #[inline]
+    pub fn place_after(&self, name: &str, next: usize) -> Option<usize> {
+        let is_it = |field: &&str| field.len() == name.len() && field.as_bytes().first() == name.as_bytes().first() && *field == name;
+        let (before, after) = self.fields.split_at(next);
+        after.iter().position(is_it).map(|at| next + at).or_else(|| before.iter().position(is_it))
+    }
+}
+
+/// The places whose bits are set, in their order.
+#[inline]
+pub fn places(mut bits: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let at = (bits != 0).then(|| bits.trailing_zeros() as usize)?;
+        bits &= bits - 1;
+        Some(at)
+    })
 }
 
 pub trait Fields {
@@ -74,13 +116,34 @@ pub trait Fields {
     /// The field at this place of `About::fields`.
     fn field(&self, at: usize) -> View<'_>;
 
-    fn field_slot(&mut self, at: usize) -> Slot<'_>;
+    fn field_mut(&mut self, at: usize) -> Option<&mut dyn AnyPart>;
+
+    /// A bit for each field that is there: most are not.
+    fn given(&self) -> u64;
+}
+
+impl dyn Fields + '_ {
+    /// The names of the fields that are there.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let about = self.about();
+        places(self.given()).map(|at| about.fields[at])
+    }
+
+    pub fn get(&self, name: &str) -> View<'_> {
+        self.about().place(name).map_or(View::None, |at| self.field(at))
+    }
 }
 
 pub trait List {
     fn len(&self) -> usize;
 
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     fn item(&self, at: usize) -> View<'_>;
+
+    fn item_slot(&mut self, at: usize) -> Slot<'_>;
 
     fn clear(&mut self);
 
@@ -91,7 +154,16 @@ pub trait List {
 pub trait Map {
     fn len(&self) -> usize;
 
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// In the order of their keys.
     fn each<'m>(&'m self, see: &mut dyn FnMut(&'m str, View<'m>));
+
+    fn each_slot(&mut self, change: &mut dyn FnMut(Slot<'_>));
+
+    fn remove(&mut self, key: &str);
 
     fn clear(&mut self);
 
@@ -199,7 +271,11 @@ impl<T: Part> Part for Option<T> {
     }
 
     fn slot(&mut self) -> Slot<'_> {
-        self.insert(T::zero()).slot()
+        self.get_or_insert_with(T::zero).slot()
+    }
+
+    fn is_given(&self) -> bool {
+        self.is_some()
     }
 }
 
@@ -240,11 +316,19 @@ impl<T: Part> List for Vec<T> {
         self[at].view()
     }
 
+    fn item_slot(&mut self, at: usize) -> Slot<'_> {
+        self[at].slot()
+    }
+
     fn clear(&mut self) {
         self.clear();
     }
 
     fn push(&mut self) -> Slot<'_> {
+        // Most lists have one item or two, and many of these types are large.
+        if self.len() < 2 && size_of::<T>() > 64 {
+            self.reserve_exact(1);
+        }
         self.push_mut(T::zero()).slot()
     }
 }
@@ -270,6 +354,14 @@ impl<T: Part> Map for BTreeMap<String, T> {
 
     fn each<'m>(&'m self, see: &mut dyn FnMut(&'m str, View<'m>)) {
         self.iter().for_each(|(key, value)| see(key, value.view()));
+    }
+
+    fn each_slot(&mut self, change: &mut dyn FnMut(Slot<'_>)) {
+        self.values_mut().for_each(|value| change(value.slot()));
+    }
+
+    fn remove(&mut self, key: &str) {
+        self.remove(key);
     }
 
     fn clear(&mut self) {

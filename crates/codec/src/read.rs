@@ -34,7 +34,7 @@ impl<'de> DeserializeSeed<'de> for Slot<'_> {
 }
 
 /// The names down to a field that is passed over although the type has it.
-type Skipped = &'static [&'static str];
+pub type Skipped = &'static [&'static str];
 
 /// Fills a slot, but for one field.
 pub fn without<'de, D: Deserializer<'de>>(slot: Slot<'_>, skipped: Skipped, given: D) -> Result<(), D::Error> {
@@ -97,7 +97,7 @@ struct Field<'f>(&'f mut dyn Fields, usize, Skipped);
 
 impl Place for Field<'_> {
     fn slot(&mut self) -> Slot<'_> {
-        self.0.field_slot(self.1)
+        self.0.field_mut(self.1).map_or(Slot::None, |field| field.slot())
     }
 
     fn skipped(&self) -> Skipped {
@@ -178,7 +178,6 @@ enum Name {
 /// Finds the field of a name.
 struct Names {
     about: &'static About,
-    /// Most texts have fields in their order.
     next: usize,
 }
 
@@ -198,10 +197,7 @@ impl Visitor<'_> for Names {
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Name, E> {
-        let fields = self.about.fields;
-        let is_next = fields.get(self.next).is_some_and(|next| *next == name);
-        let found = if is_next { Some(self.next) } else { fields.iter().position(|field| *field == name) };
-        Ok(match (found, self.about.kind) {
+        Ok(match (self.about.place_after(name, self.next), self.about.kind) {
             (Some(at), _) => Name::Field(at),
             (None, Some((version, _))) if name == "apiVersion" => Name::Constant(version),
             (None, Some((_, kind))) if name == "kind" => Name::Constant(kind),

@@ -98,3 +98,65 @@ fn owners_of_fields_can_be_passed_over() {
     let own = PartialObjectMeta::<Pod>::decode_unowned(text.as_bytes()).expect("its metadata");
     assert_eq!((own.types, own.metadata), (head.types, head.metadata));
 }
+
+/// Texts that differ from a good one in one byte, or end early.
+fn spoilt(text: &str) -> impl Iterator<Item = Vec<u8>> {
+    let with = |at: usize, byte: u8| [&text.as_bytes()[..at], &[byte], &text.as_bytes()[at + 1..]].concat();
+    let without = |at: usize| [&text.as_bytes()[..at], &text.as_bytes()[at + 1..]].concat();
+    (0..text.len()).flat_map(move |at| {
+        b"\"\\,:{}[]0-.en \n\x01\xff".map(|byte| with(at, byte)).into_iter().chain([without(at), text.as_bytes()[..at].to_vec()])
+    })
+}
+
+#[test]
+fn the_quick_way_reads_nothing_otherwise_than_serde() {
+    let text = r#" {"kind":"Pod","x":[1.5e-3,-0,true,{"é\u00e9":null}],"metadata":{"name":"a\"\ud83d\ude00","generation":-10,"labels":{"a":"","b":null},
+        "creationTimestamp":"2026-01-02T03:04:05Z","managedFields":[{"fieldsV1":{"f:a":{},"f:b":[0.5]}}]},"spec":{"priority":100,"hostPID":false,
+        "containers":[null,{"args":["long enough for two words"],"resources":{"limits":{"cpu":10,"memory":"1Gi"}},"livenessProbe":{"tcpSocket":{"port":80}}}]}} "#;
+    let quickly = |json: &[u8]| {
+        let (mut pod, mut from) = (Pod::default(), Cursor::of(json)?);
+        Manner::Lenient.fill(pod.slot(), &mut from).and_then(|()| from.end()).map(|()| pod)
+    };
+    assert!(quickly(text.as_bytes()).is_some());
+    let mut read = 0;
+    for json in spoilt(text) {
+        let shown = String::from_utf8_lossy(&json);
+        if let Some(mut from) = Cursor::of(&json) {
+            let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(&json).is_ok();
+            assert_eq!(from.literal().and_then(|_| from.end()).is_some(), is_json, "{shown}");
+        }
+        if let Some(pod) = quickly(&json) {
+            let (mut expected, mut given) = (Pod::default(), serde_json::Deserializer::from_slice(&json));
+            expected.slot().deserialize(&mut given).and_then(|()| given.end()).expect(&shown);
+            assert_eq!(pod, expected, "{shown}");
+            read += 1;
+        }
+    }
+    assert!(read > 1000, "{read}");
+}
+
+#[test]
+fn what_is_too_deep_for_serde_is_passed_over_but_not_read() {
+    for depth in [127, 128, 100_000] {
+        let text = "[".repeat(depth) + &"]".repeat(depth);
+        assert_eq!(Cursor::new(&text).value().is_some(), serde_json::from_str::<Value>(&text).is_ok(), "{depth}");
+        assert!(Pod::decode(format!(r#"{{"unknown":{text}}}"#).as_bytes()).is_ok());
+        let mut from = Cursor::new(&text);
+        assert!(from.skip().and_then(|()| from.end()).is_some());
+    }
+}
+
+#[test]
+fn texts_numbers_and_times_are_written_as_serde_does() {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+    fn check<T: Part + Serialize>(value: T) {
+        assert_eq!(value.view().to_json(), serde_json::to_string(&value).expect("JSON"));
+        assert_eq!(value.view().to_value(), serde_json::to_value(&value).expect("JSON"));
+    }
+    (0..=0x100).filter_map(char::from_u32).for_each(|letter| (0..10).for_each(|before| check(format!("{}{letter}é", "x".repeat(before)))));
+    [0, 9, 10, -1, i64::MAX, i64::MIN].into_iter().for_each(check);
+    for text in ["0001-01-01T00:00:00Z", "1000-01-01T00:00:00Z", "1969-12-31T23:59:59.5Z", "2026-12-24T18:00:09.000001999Z"] {
+        check(Time(text.parse().expect("a time")));
+        check(MicroTime(text.parse().expect("a time")));
+    }
+}

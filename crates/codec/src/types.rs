@@ -2,6 +2,6 @@
 
 use k8s_openapi::Resource;
 
-use crate::part::{About, Fields, Part, Slot, View};
+use crate::part::{About, AnyPart, Fields, Part, Slot, View};
 
 include!(concat!(env!("OUT_DIR"), "/types.rs"));

@@ -1,8 +1,10 @@
 //! Writes the parts of a value to anything that serde writes. Optional fields that are not there are left out.
 
+use k8s_openapi::jiff::Timestamp;
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
 
-use crate::part::{Fields, List, Map, View};
+use crate::part::{Fields, List, Map, View, places};
+use crate::text::{has_four_digits, write_time};
 
 impl Serialize for View<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -12,6 +14,8 @@ impl Serialize for View<'_> {
             Self::Int(value) => to.serialize_i64(value),
             Self::Float(value) => to.serialize_f64(value),
             Self::Text(value) => to.serialize_str(value),
+            Self::Time(value) if has_four_digits(value.0) => to.serialize_str(&time(value.0, false)),
+            Self::MicroTime(value) if has_four_digits(value.0) => to.serialize_str(&time(value.0, true)),
             Self::Time(value) => value.serialize(to),
             Self::MicroTime(value) => value.serialize(to),
             Self::Bytes(value) => value.serialize(to),
@@ -23,18 +27,19 @@ impl Serialize for View<'_> {
     }
 }
 
+fn time(time: Timestamp, has_micros: bool) -> String {
+    let mut text = String::with_capacity(27);
+    write_time(&mut text, time, has_micros);
+    text
+}
+
 fn fields<S: Serializer>(value: &dyn Fields, to: S) -> Result<S::Ok, S::Error> {
     let (about, mut written) = (value.about(), to.serialize_map(None)?);
     if let Some((version, kind)) = about.kind {
         written.serialize_entry("apiVersion", version)?;
         written.serialize_entry("kind", kind)?;
     }
-    for (at, name) in about.fields.iter().enumerate() {
-        match value.field(at) {
-            View::None => {}
-            field => written.serialize_entry(name, &field)?,
-        }
-    }
+    places(value.given()).try_for_each(|at| written.serialize_entry(about.fields[at], &value.field(at)))?;
     written.end()
 }
 
