@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 
+use codec::{Codec, Cursor, Manner, Slot};
 use hashbrown::HashSet;
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
@@ -54,6 +55,16 @@ impl FieldCheck {
 /// The message of a 400 for a body that cannot be decoded: `Pod in version "v1" cannot be handled as a Pod: CAUSE`.
 pub fn refusal(version: &str, kind: &str, cause: &str) -> String {
     format!("{kind} in version {version:?} cannot be handled as a {kind}: {cause}")
+}
+
+/// Reads only what `check` finds nothing in.
+pub(crate) const STRICT: Manner = Manner::Strict(|text| scalars::quantity_error(text).is_none());
+
+/// The value of a body in which `check` would find nothing, as in nearly all: it is read once. `None`: ask `check`, then decode it.
+pub fn flawless<T: Codec + Default>(json: &[u8]) -> Option<T> {
+    let (mut value, mut from) = (T::default(), Cursor::of(json)?);
+    STRICT.fill(Slot::Fields(value.parts_mut()?), &mut from)?;
+    from.end().map(|()| value)
 }
 
 /// Checks a body against the schema of its kind. What is not JSON at all is left to the decoder's own error: problems up to there are told.
@@ -484,5 +495,29 @@ mod tests {
         let many: String = (0..500).map(|n| format!("\"x{n}\":1,")).collect();
         assert_eq!(deployment(&format!("{{{many}\"kind\":\"a\"}}")).problems.len(), MAX_PROBLEMS);
         assert_eq!(deployment("\u{1F}").problems, []);
+    }
+
+    #[test]
+    fn nothing_is_found_in_what_is_read_as_flawless() {
+        let seen = crate::fuzz::samples(|row, [value, _]| {
+            let json = value.to_string();
+            let object = row.decode_flawless(json.as_bytes())?;
+            assert_eq!(super::check(json.as_bytes(), row.schema()?), FieldCheck::default(), "{json}");
+            assert_eq!(object.to_value(), row.from_value(value).expect(&json).to_value());
+            Some(())
+        });
+        assert!(seen > 500, "{seen}");
+        for json in [
+            r#"{"spec": {"nodeName": "a", "nodeName": "a"}}"#,
+            r#"{"kind": "Pod", "kind": "Pod"}"#,
+            r#"{"metadata": {"labels": {"a": "", "a": ""}}}"#,
+            r#"{"metadata": {"labels": {"a": null}}}"#,
+            r#"{"metadata": {"managedFields": [{"fieldsV1": {"f:a": {}, "f:a": {}}}]}}"#,
+            r#"{"metadata": {"creationTimestamp": "2026-01-02 03:04:05Z"}}"#,
+            r#"{"spec": {"overhead": {"cpu": "much"}}}"#,
+            r#"{"other": 1}"#,
+        ] {
+            assert!(flawless::<api::core::v1::Pod>(json.as_bytes()).is_none(), "{json}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 use api::FieldErrors;
 use serde_json::{Map, Value, json};
 
-use crate::apply::FieldManager;
+use crate::apply::{FieldManager, Owners};
 use crate::facts::{self, Field, Shape, Special, TypeFacts};
 use crate::patch::{json_merge, json_patch, strategic_merge};
 use crate::row::{Object, Row};
@@ -248,7 +248,7 @@ fn patches(row: &dyn Row, patch: &Value, current: &Value) {
         schema: Schema::of(row.info().schema).expect("each row has a schema"),
         now: jiff::Timestamp::UNIX_EPOCH,
     };
-    manager.track_update(Some(current), None, patch, current.pointer("/metadata/managedFields"));
+    manager.track(manager.changes(Some(current), patch), None, current.pointer("/metadata/managedFields").map(Owners::of).as_ref());
     for force in [false, true] {
         if let Ok(applied) = manager.apply(Some(patch), current, force) {
             let _ = manager.apply(Some(&applied), patch, force);
@@ -278,6 +278,23 @@ pub fn text(data: &[u8]) {
         }
         let _ = api::selector::FieldSelector::parse(text);
     }
+}
+
+/// Shows pairs of objects of each kind, of which many differ little. Tells of how many `see` made something.
+#[cfg(test)]
+pub(crate) fn samples(mut see: impl FnMut(&dyn Row, &[Value; 2]) -> Option<()>) -> usize {
+    use rand::{Rng, SeedableRng};
+    let rounds = std::env::var("OXIKUBE_FUZZ_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(40);
+    let mut seen = 0;
+    for (row, round) in rows().iter().flat_map(|row| (0..rounds).map(move |round| (*row, round))) {
+        let mut rng = rand::rngs::StdRng::seed_from_u64(round);
+        let mut data: Vec<u8> = std::iter::repeat_with(|| rng.random()).take(16 << (round % 7)).collect();
+        let one = Choices(&data).of_row(row);
+        let at = rng.random_range(0..data.len());
+        data[at] = rng.random();
+        seen += usize::from(see(row, &[one, Choices(&data).of_row(row)]).is_some());
+    }
+    seen
 }
 
 #[cfg(test)]

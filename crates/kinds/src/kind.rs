@@ -182,6 +182,11 @@ pub trait Kind:
     /// Rules on the change of a part, after `prepare_part`; `validate` runs as well.
     fn validate_part(&self, _part: &str, _old: &Self, _errors: &mut FieldErrors) {}
 
+    /// Whether all that `validate` reads is as in `old`, where that is much quicker to tell than to validate.
+    fn is_as_valid_as(&self, _old: &Self) -> bool {
+        false
+    }
+
     /// Whether the part that counts for metadata.generation differs (mostly: the spec).
     fn spec_changed(&self, _old: &Self) -> bool {
         false

@@ -28,6 +28,7 @@ pub mod selecting;
 pub mod stamps;
 pub mod validation;
 pub mod warnings;
+pub mod written;
 
 pub use kind::{Column, Kind, KindInfo, NameRule, Scope, Subresource};
 pub use row::{DecodeError, Object, Row, RowRef, ScalePaths};

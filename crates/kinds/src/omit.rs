@@ -6,7 +6,16 @@ use serde_json::Value;
 use crate::facts::{Field, Shape, Special};
 use crate::schema::Schema;
 
-const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+pub(crate) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+
+/// An object as it is stored: the store knows its version, and nobody uses its link.
+pub fn at_rest(object: &mut Value, schema: Option<Schema<'_>>) {
+    if let Some(meta) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        meta.remove("resourceVersion");
+        meta.remove("selfLink");
+    }
+    empties(object, schema);
+}
 
 /// Drops what Go would not write from an object of the schema, and adds what it always writes. Metadata is known whatever the kind.
 pub fn empties(object: &mut Value, schema: Option<Schema<'_>>) {
@@ -53,7 +62,7 @@ pub fn as_go(value: &mut Value, schema: Schema<'_>) {
     }
 }
 
-fn is_omitted(field: &Field, value: &Value) -> bool {
+pub(crate) fn is_omitted(field: &Field, value: &Value) -> bool {
     match (field.shape, value) {
         (Shape::List(_), Value::Array(items)) => items.is_empty() && !field.is_value,
         (Shape::Map(_), Value::Object(entries)) => entries.is_empty() && !field.is_value,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use api::FieldErrors;
 use api::meta::v1::{ObjectMeta, Time};
+use codec::{Codec, Fields};
 use serde_json::Value;
 
 use crate::kind::{Column, Kind, KindInfo};
@@ -23,6 +24,13 @@ pub trait Object: Any + Send + Sync {
     fn clone_object(&self) -> Box<dyn Object>;
     fn as_any(&self) -> &dyn Any;
     fn as_any_mut(&mut self) -> &mut dyn Any;
+    /// What its type consists of, where that is built in and objects have the type's own form.
+    fn parts(&self) -> Option<&dyn Fields> {
+        None
+    }
+    fn parts_mut(&mut self) -> Option<&mut dyn Fields> {
+        None
+    }
 }
 
 impl dyn Object {
@@ -64,12 +72,27 @@ impl<K: Kind> Object for K {
     fn as_any_mut(&mut self) -> &mut dyn Any {
         self
     }
+
+    fn parts(&self) -> Option<&dyn Fields> {
+        Codec::parts(self)
+    }
+
+    fn parts_mut(&mut self) -> Option<&mut dyn Fields> {
+        Codec::parts_mut(self)
+    }
 }
 
 /// The bytes are not an object of the row.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct DecodeError(pub String);
+
+impl DecodeError {
+    /// For a text in which a cursor has lost its way.
+    pub fn of_text(json: &[u8]) -> Self {
+        Self(serde_json::from_slice::<Value>(json).map_or_else(|error| error.to_string(), |_| "it has not the shape of an object".into()))
+    }
+}
 
 /// Where an object has what its Scale shows, as JSON pointers.
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +123,14 @@ pub trait Row: Send + Sync {
         None
     }
     fn decode(&self, json: &[u8]) -> Result<Box<dyn Object>, DecodeError>;
+    /// Perhaps without the list of who owns which fields.
+    fn decode_unowned(&self, json: &[u8]) -> Result<Box<dyn Object>, DecodeError> {
+        self.decode(json)
+    }
+    /// As `check::flawless`.
+    fn decode_flawless(&self, _json: &[u8]) -> Option<Box<dyn Object>> {
+        None
+    }
     fn from_value(&self, value: &Value) -> Result<Box<dyn Object>, DecodeError>;
     fn default_fields(&self, object: &mut dyn Object);
     fn prepare_create(&self, object: &mut dyn Object);
@@ -108,6 +139,8 @@ pub trait Row: Send + Sync {
     fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object);
     fn prepare_delete(&self, object: &mut dyn Object, now: &Time);
     fn validate(&self, object: &dyn Object, errors: &mut FieldErrors);
+    /// The rules of `validate` on an object that takes the place of `old`, whose faults may stay.
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors);
     fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors);
     fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors);
     fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors);
@@ -187,6 +220,15 @@ impl<K: Kind> Row for TypedRow<K> {
         Ok(Box::new(value))
     }
 
+    fn decode_unowned(&self, json: &[u8]) -> Result<Box<dyn Object>, DecodeError> {
+        let value = K::decode_unowned(json).map_err(|error| DecodeError(error.to_string()))?;
+        Ok(Box::new(value))
+    }
+
+    fn decode_flawless(&self, json: &[u8]) -> Option<Box<dyn Object>> {
+        Some(Box::new(crate::check::flawless::<K>(json)?))
+    }
+
     fn from_value(&self, value: &Value) -> Result<Box<dyn Object>, DecodeError> {
         let value = K::decode_value(value).map_err(|error| DecodeError(codec::without_place(&error)))?;
         Ok(Box::new(value))
@@ -220,6 +262,12 @@ impl<K: Kind> Row for TypedRow<K> {
         typed::<K>(object).validate(errors);
     }
 
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+        if !typed::<K>(object).is_as_valid_as(typed(old)) {
+            crate::validation::still_valid(self, object, old, errors);
+        }
+    }
+
     fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
         typed::<K>(object).validate_create(errors);
     }
@@ -245,7 +293,7 @@ impl<K: Kind> Row for TypedRow<K> {
     }
 
     fn selectable_fields(&self, json: &[u8]) -> Result<Vec<String>, DecodeError> {
-        selecting::read(json, K::SELECTABLE).map_err(|error| DecodeError(error.to_string()))
+        selecting::read(json, K::SELECTABLE).ok_or_else(|| DecodeError::of_text(json))
     }
 
     fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String> {

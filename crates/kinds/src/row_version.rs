@@ -142,6 +142,10 @@ impl Row for VersionRow {
         self.of.validate(object, errors);
     }
 
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+        self.of.validate_again(object, old, errors);
+    }
+
     fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
         self.of.validate_create(object, errors);
     }

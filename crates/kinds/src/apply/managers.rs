@@ -2,15 +2,42 @@
 //! Must not know schemas nor look at objects beyond their managedFields.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use serde_json::{Map, Value};
+use codec::Cursor;
+use codec::text::{comma, write_name, write_text};
+use serde_json::Value;
 
-use super::set::{self, Set};
+use super::listed;
+use super::set::{Element, Set};
 
 /// Updates by more managers than these are merged into one entry per version, oldest first.
 const MAX_UPDATE_MANAGERS: usize = 10;
 const BUCKET: &str = "ancient-changes";
+
+/// The list as JSON. Cheap to clone.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Owners(Arc<str>);
+
+impl Owners {
+    /// `json` is well-formed.
+    pub fn of_text(json: &str) -> Self {
+        Self(json.into())
+    }
+
+    pub fn of(list: &Value) -> Self {
+        Self::of_text(&list.to_string())
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// None: it is too deep for a value.
+    pub fn to_value(&self) -> Option<Value> {
+        serde_json::from_str(&self.0).ok()
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
@@ -28,7 +55,7 @@ impl Operation {
 }
 
 /// An entry. Its fields are borrowed from the stored object until they change.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct Manager<'a> {
     pub name: Cow<'a, str>,
     pub operation: Operation,
@@ -36,7 +63,8 @@ pub struct Manager<'a> {
     pub subresource: Cow<'a, str>,
     /// RFC 3339 in UTC, to the second: sorts as text.
     pub time: Option<Cow<'a, str>>,
-    pub fields: Cow<'a, Set>,
+    /// As `listed` has them.
+    pub fields: Cow<'a, str>,
 }
 
 impl Manager<'_> {
@@ -48,73 +76,71 @@ impl Manager<'_> {
             && (self.operation == Operation::Apply || self.api_version == other.api_version)
     }
 
-    fn to_value(&self) -> Value {
-        let mut entry = Map::new();
-        let mut put = |name: &str, text: &str| {
+    /// What is no set holds nothing.
+    pub fn set(&self) -> Set {
+        listed::read(&self.fields).unwrap_or_default()
+    }
+
+    fn write(&self, out: &mut String) {
+        let put = |out: &mut String, name: &str, text: &str| {
             if !text.is_empty() {
-                entry.insert(name.into(), text.into());
+                write_text(write_name(out, name), text);
             }
         };
-        put("manager", &self.name);
-        put("operation", self.operation.as_str());
-        put("apiVersion", &self.api_version);
-        put("subresource", &self.subresource);
-        put("time", self.time.as_deref().unwrap_or_default());
-        put("fieldsType", "FieldsV1");
-        entry.insert("fieldsV1".into(), Value::Object(self.fields.clone().into_owned()));
-        Value::Object(entry)
+        out.push('{');
+        put(out, "apiVersion", &self.api_version);
+        put(out, "fieldsType", "FieldsV1");
+        write_name(out, "fieldsV1").push_str(&self.fields);
+        put(out, "manager", &self.name);
+        put(out, "operation", self.operation.as_str());
+        put(out, "subresource", &self.subresource);
+        put(out, "time", self.time.as_deref().unwrap_or_default());
+        out.push('}');
     }
 }
 
 /// The entries of a stored object. None: the list is malformed.
-pub fn decode(list: Option<&Value>) -> Option<Vec<Manager<'_>>> {
-    match list {
-        None | Some(Value::Null) => Some(Vec::new()),
-        Some(Value::Array(entries)) => entries.iter().map(decode_entry).collect(),
-        Some(_) => None,
-    }
-}
-
-/// As `decode`, for a list that a user sent: also checks the fields, and makes them comparable.
-pub fn decode_sent(list: &Value) -> Option<Vec<Manager<'_>>> {
-    let mut managers = decode(Some(list))?;
-    for manager in &mut managers {
-        let fields = set::canonical(&Value::Object(manager.fields.clone().into_owned()))?;
-        manager.fields = Cow::Owned(fields);
+pub fn decode(list: Option<&Owners>) -> Option<Vec<Manager<'_>>> {
+    let (mut managers, mut from) = (Vec::new(), Cursor::new(list.map_or("null", Owners::as_str)));
+    if !from.null() {
+        from.items(|from| decode_entry(from).map(|manager| managers.push(manager)))?;
     }
     Some(managers)
 }
 
-fn decode_entry(entry: &Value) -> Option<Manager<'_>> {
-    let text = |name: &str| match entry.get(name) {
-        None | Some(Value::Null) => Some(""),
-        Some(value) => value.as_str(),
-    };
-    if text("fieldsType")? != "FieldsV1" {
-        return None;
+/// As `decode`, for a list that a user sent: also checks the fields, and makes them comparable.
+pub fn decode_sent(list: &Owners) -> Option<Vec<Manager<'_>>> {
+    let mut managers = decode(Some(list))?;
+    for manager in &mut managers {
+        manager.fields = listed::write(&listed::read(&manager.fields)?.canonical()?).into();
     }
-    let operation = match text("operation")? {
-        "Apply" => Operation::Apply,
-        "Update" => Operation::Update,
+    Some(managers)
+}
+
+fn decode_entry<'j>(from: &mut Cursor<'j>) -> Option<Manager<'j>> {
+    const TEXTS: [&str; 6] = ["apiVersion", "fieldsType", "manager", "operation", "subresource", "time"];
+    let (mut texts, mut fields) = (TEXTS.map(|_| Cow::Borrowed("")), listed::NOTHING);
+    from.fields(|from, key| {
+        match TEXTS.iter().position(|name| *name == key) {
+            _ if from.null() => {}
+            Some(at) => texts[at] = from.text()?,
+            None if key == "fieldsV1" => fields = from.literal().filter(|fields| fields.starts_with('{'))?,
+            None => from.skip()?,
+        }
+        Some(())
+    })?;
+    let [api_version, kind, name, operation, subresource, time] = texts;
+    let operation = match (&*kind, &*operation) {
+        ("FieldsV1", "Apply") => Operation::Apply,
+        ("FieldsV1", "Update") => Operation::Update,
         _ => return None,
     };
-    let fields = match entry.get("fieldsV1") {
-        None | Some(Value::Null) => Cow::Owned(Set::new()),
-        Some(value) => Cow::Borrowed(value.as_object()?),
-    };
-    Some(Manager {
-        name: text("manager")?.into(),
-        operation,
-        api_version: text("apiVersion")?.into(),
-        subresource: text("subresource")?.into(),
-        time: Some(text("time")?).filter(|t| !t.is_empty()).map(Cow::Borrowed),
-        fields,
-    })
+    Some(Manager { name, operation, api_version, subresource, time: Some(time).filter(|time| !time.is_empty()), fields: fields.into() })
 }
 
 /// The list as objects carry it: without empty entries, sorted as upstream. None: nobody owns anything.
-pub fn encode(mut managers: Vec<Manager<'_>>) -> Option<Value> {
-    managers.retain(|manager| !manager.fields.is_empty());
+pub fn encode(mut managers: Vec<Manager<'_>>) -> Option<Owners> {
+    managers.retain(|manager| !listed::is_empty(&manager.fields));
     managers.sort_by(|a, b| {
         (a.operation, &a.time, &a.name, &a.api_version, &a.subresource).cmp(&(
             b.operation,
@@ -124,7 +150,11 @@ pub fn encode(mut managers: Vec<Manager<'_>>) -> Option<Value> {
             &b.subresource,
         ))
     });
-    (!managers.is_empty()).then(|| managers.iter().map(Manager::to_value).collect())
+    let mut out = String::with_capacity(managers.iter().map(|manager| manager.fields.len() + 200).sum());
+    out.push('[');
+    managers.iter().for_each(|manager| manager.write(comma(&mut out)));
+    out.push(']');
+    (!managers.is_empty()).then(|| Owners::of_text(&out))
 }
 
 /// Whether two lists tell the same but for the times, by which they are sorted.
@@ -140,8 +170,8 @@ pub fn differ_in_time_only(one: &Value, other: &Value) -> bool {
 
 /// Takes fields from all managers; copies only the sets that change.
 pub fn subtract(managers: &mut [Manager<'_>], fields: &Set) {
-    for manager in managers.iter_mut().filter(|manager| set::intersects(&manager.fields, fields)) {
-        set::difference(manager.fields.to_mut(), fields);
+    for manager in managers.iter_mut().filter(|manager| listed::intersects(&manager.fields, fields)) {
+        manager.fields = listed::changed(&manager.fields, fields, Set::EMPTY).into();
     }
 }
 
@@ -163,12 +193,12 @@ pub fn cap(managers: &mut Vec<Manager<'_>>) {
             buckets.push(at);
             continue;
         };
-        let (fields, time) = (managers[at].fields.clone(), managers[at].time.clone());
+        let (fields, time) = (managers[at].set(), managers[at].time.clone());
         let kept = &mut managers[bucket];
         kept.name = BUCKET.into();
         kept.subresource = "".into();
         kept.time = time;
-        set::union(kept.fields.to_mut(), &fields);
+        kept.fields = listed::changed(&kept.fields, Set::EMPTY, &fields).into();
         gone.push(at);
         count -= 1;
     }
@@ -183,15 +213,11 @@ pub fn strip(fields: &mut Set) {
     const META: [&str; 9] =
         ["name", "namespace", "creationTimestamp", "selfLink", "uid", "clusterName", "generation", "managedFields", "resourceVersion"];
     static UNOWNED: LazyLock<Set> = LazyLock::new(|| {
-        let mut meta = Set::new();
-        for name in META {
-            set::attach(&mut meta, format!("f:{name}"), Set::new(), true);
-        }
-        let mut unowned = Set::new();
-        set::attach(&mut unowned, "f:metadata", meta, true);
-        set::attach(&mut unowned, "f:apiVersion", Set::new(), true);
-        set::attach(&mut unowned, "f:kind", Set::new(), true);
+        let (mut meta, mut unowned) = (Set::default(), Set::default());
+        META.into_iter().for_each(|name| meta.attach(Element::field(name), Set::default(), true));
+        unowned.attach(Element::field("metadata"), meta, true);
+        ["apiVersion", "kind"].into_iter().for_each(|name| unowned.attach(Element::field(name), Set::default(), true));
         unowned
     });
-    set::difference(fields, &UNOWNED);
+    fields.subtract(&UNOWNED);
 }

@@ -1,21 +1,23 @@
 //! Field ownership and server-side apply (KEP-555; apimachinery/pkg/util/managedfields, structured-merge-diff/merge).
 //! Makes objects with their managedFields; admission, validation and storage are the pipeline's. Time is a parameter.
 
+mod listed;
 mod managers;
 mod set;
+mod typed;
 mod walk;
-
-use std::borrow::Cow;
 
 use api::meta::v1::StatusCause;
 use api::status::{Reason, StatusError};
-use codec::Codec;
+use codec::Part as _;
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::Object;
 use crate::parts::Part;
 use crate::schema::{Merge, Schema};
+use crate::written::{self, Seen, Struct};
+pub use managers::Owners;
 use managers::{Manager, Operation};
 use set::Set;
 use walk::{Comparison, Undeclared};
@@ -37,6 +39,12 @@ pub struct FieldManager<'a> {
     pub api_version: &'a str,
     pub schema: Schema<'a>,
     pub now: Timestamp,
+}
+
+/// The fields that a write adds, changes and removes, of those that its writer can own.
+pub struct Changes {
+    comparison: Comparison,
+    is_new: bool,
 }
 
 /// `live` with all that `config` says, whoever owns it. An error names what can only be set as a whole, which a part of an object must not do.
@@ -136,59 +144,59 @@ fn conflict_message(conflicts: &[Conflict]) -> String {
 }
 
 impl<'a> FieldManager<'a> {
-    /// Who owns which fields after a create (`old` is None), an update or a patch other than apply; borrowed where that stays as it was. The objects are
-    /// without their lists of owners: `live` is that of the stored one, `sent` what the caller says of it, which counts as in upstream.
-    /// `new` is what was sent, defaulted.
-    pub fn track_update<'v>(
-        &self,
-        old: Option<&Value>,
-        live: Option<&'v Value>,
-        new: &Value,
-        sent: Option<&Value>,
-    ) -> Option<Cow<'v, Value>> {
+    /// What a create (`old` is None), an update or a patch other than apply changes. The objects are without their lists of owners; `new` is what was sent,
+    /// defaulted.
+    pub fn changes(&self, old: Option<&Value>, new: &Value) -> Changes {
+        Changes { comparison: self.compare(old.unwrap_or(&Value::Object(Map::new())), new), is_new: old.is_none() }
+    }
+
+    /// The same without JSON. None: the parts of these objects are not known.
+    pub fn changes_of_parts(&self, old: Option<&dyn Object>, new: &dyn Object) -> Option<Changes> {
+        let root = |object| Struct::root(object, Some(self.schema));
+        let old = if let Some(old) = old { Some(root(old)?) } else { None };
+        Some(Changes { comparison: self.owned(typed::compare(old, root(new)?, self.part.unowned)), is_new: old.is_none() })
+    }
+
+    /// Who owns which fields after them. `live` is the list of the stored object, `sent` what the caller says of it, which counts as in upstream.
+    pub fn track(&self, changes: Changes, live: Option<&Owners>, sent: Option<&Owners>) -> Option<Owners> {
+        let Changes { comparison, is_new } = changes;
         let sent = sent.filter(|sent| self.subresource.is_empty() && Some(*sent) != live);
         let entries = self.decode_either(live, sent);
         // Objects without any entry were written before they were tracked, or lost them by wish.
-        if entries.is_empty() && old.is_some() {
+        if entries.is_empty() && !is_new {
             return None;
         }
-        let empty = Value::Object(Map::new());
-        let comparison = self.compare(old.unwrap_or(&empty), new);
-        if let (true, None, Some(live)) = (comparison.is_same(), sent, live) {
-            return Some(Cow::Borrowed(live));
+        if comparison.is_same() && sent.is_none() {
+            return live.cloned();
         }
-        managers::encode(self.updated(entries, comparison)).map(Cow::Owned)
+        managers::encode(self.updated(entries, comparison))
     }
 
     /// The entries that the sender meant: `[{}]` asks for none, a malformed or empty list for the stored ones.
-    fn decode_either<'v>(&self, live: Option<&'v Value>, sent: Option<&'v Value>) -> Vec<Manager<'v>> {
+    fn decode_either<'v>(&self, live: Option<&'v Owners>, sent: Option<&'v Owners>) -> Vec<Manager<'v>> {
         let stored = || managers::decode(live).unwrap_or_default();
-        let Some(sent) = sent else { return stored() };
-        if sent
-            .as_array()
-            .is_some_and(|list| list.len() == 1 && list[0].as_object().is_some_and(|entry| entry.values().all(Value::is_null)))
-        {
-            return Vec::new();
+        match sent {
+            None => stored(),
+            Some(sent) if sent.as_str() == "[{}]" => Vec::new(),
+            Some(sent) => managers::decode_sent(sent).filter(|entries| !entries.is_empty()).unwrap_or_else(stored),
         }
-        managers::decode_sent(sent).filter(|entries| !entries.is_empty()).unwrap_or_else(stored)
     }
 
     fn updated<'v>(&'v self, mut entries: Vec<Manager<'v>>, comparison: Comparison) -> Vec<Manager<'v>> {
-        let Comparison { added: mut own, modified, removed } = comparison;
-        set::union(&mut own, &modified);
-        managers::subtract(&mut entries, &own);
-        managers::subtract(&mut entries, &removed);
-        managers::strip(&mut own);
-        if !own.is_empty() {
-            let mut entry = self.entry(self.manager, Operation::Update, own);
-            if let Some(at) = entries.iter().position(|known| known.is_same(&entry)) {
-                set::union(entry.fields.to_mut(), &entries[at].fields);
-                entries[at] = entry;
-            } else {
-                entries.push(entry);
-            }
+        let Comparison { added: mut own, modified, removed: mut lost } = comparison;
+        own.union(modified);
+        if !entries.is_empty() {
+            lost.union(own.clone());
         }
-        entries.retain(|manager| !manager.fields.is_empty());
+        managers::strip(&mut own);
+        let mut entry = (!own.is_empty()).then(|| self.entry(self.manager, Operation::Update, Set::EMPTY));
+        let known = entry.as_ref().and_then(|entry| entries.iter().position(|known| known.is_same(entry))).map(|at| entries.remove(at));
+        managers::subtract(&mut entries, &lost);
+        if let Some(entry) = &mut entry {
+            entry.fields = known.map_or_else(|| listed::write(&own), |known| listed::changed(&known.fields, &lost, &own)).into();
+        }
+        entries.extend(entry);
+        entries.retain(|manager| !listed::is_empty(&manager.fields));
         managers::cap(&mut entries);
         entries
     }
@@ -196,21 +204,20 @@ impl<'a> FieldManager<'a> {
     /// Applies a configuration to the stored object, which the pipeline then updates. `live` None: it is to be created.
     pub fn apply(&self, live: Option<&Value>, config: &Value, force: bool) -> Result<Value, ApplyError> {
         self.check_config(config)?;
-        let stored = live.and_then(managed_fields);
         let mut plain = live.cloned().unwrap_or_else(|| Value::Object(Map::new()));
-        take_listed(&mut plain);
-        let mut entries = managers::decode(stored).ok_or(ApplyError::Managers)?;
+        let stored = take_listed(&mut plain);
+        let mut entries = managers::decode(stored.as_ref()).ok_or(ApplyError::Managers)?;
         if entries.is_empty() && live.is_some() {
             let Comparison { added: mut own, modified, .. } = self.compare(&Value::Object(Map::new()), &plain);
-            set::union(&mut own, &modified);
+            own.union(modified);
             managers::strip(&mut own);
-            entries.push(self.entry(BEFORE_FIRST_APPLY, Operation::Update, own));
+            entries.push(self.entry(BEFORE_FIRST_APPLY, Operation::Update, &own));
         }
         let mut applied = self.fields_of(config)?;
         managers::strip(&mut applied);
         self.drop_unowned(&mut applied);
         let forces = force || self.is_client_side_owned(&plain, config, &applied, &entries)?;
-        let (mut object, entries) = self.apply_set(&plain, config, applied, entries, forces)?;
+        let (mut object, entries) = self.apply_set(&plain, config, &applied, entries, forces)?;
         if self.manager == KUBECTL {
             update_last_applied(&mut object, config);
         }
@@ -252,29 +259,29 @@ impl<'a> FieldManager<'a> {
         &'v self,
         live: &Value,
         config: &Value,
-        applied: Set,
+        applied: &Set,
         mut entries: Vec<Manager<'v>>,
         force: bool,
     ) -> Result<(Value, Vec<Manager<'v>>), ApplyError> {
         let merged = walk::merge(self.schema, Some(live), config);
         let mut entry = self.entry(self.manager, Operation::Apply, applied);
         let last = entries.iter().position(|known| known.is_same(&entry)).map(|at| entries.remove(at));
-        let object = match &last {
-            Some(last) if !last.fields.is_empty() => {
-                let appliers = entries.iter().filter(|known| known.operation == Operation::Apply).chain([&entry]);
-                self.prune(merged, appliers.map(|manager| &*manager.fields), &last.fields)
-            }
-            _ => merged,
+        let before = last.as_ref().map(Manager::set).unwrap_or_default();
+        let object = if before.is_empty() {
+            merged
+        } else {
+            let others: Vec<Set> = entries.iter().filter(|known| known.operation == Operation::Apply).map(Manager::set).collect();
+            self.prune(merged, others.iter().chain([applied]), &before)
         };
         let Comparison { added: mut changed, modified, removed } = self.compare(live, &object);
-        set::union(&mut changed, &modified);
+        changed.union(modified);
         let conflicts = conflicts(&entries, &changed);
         if !force && !conflicts.is_empty() {
             return Err(ApplyError::Conflict(conflicts));
         }
         managers::subtract(&mut entries, &changed);
         managers::subtract(&mut entries, &removed);
-        if let Some(last) = last.filter(|last| *live == object && last.fields == entry.fields) {
+        if let Some(last) = last.filter(|_| *live == object && before == *applied) {
             entry.time = last.time;
         }
         entries.push(entry);
@@ -289,14 +296,14 @@ impl<'a> FieldManager<'a> {
         let all = fields(&merged);
         let mut kept = walk::remove(self.schema, &merged, &last).map(|rest| fields(&rest)).unwrap_or_default();
         for applied in appliers {
-            set::union(&mut kept, &named(applied));
+            kept.union(named(applied));
         }
         let mut unowned = all.clone();
-        set::difference(&mut unowned, &kept);
+        unowned.subtract(&kept);
         let with_owned = walk::remove(self.schema, &merged, &unowned).map(|rest| fields(&rest)).unwrap_or_default();
         let mut gone = all;
-        set::difference(&mut gone, &with_owned);
-        let gone = set::intersection(&gone, &last);
+        gone.subtract(&with_owned);
+        let gone = gone.intersection(&last);
         walk::remove(self.schema, &merged, &gone).unwrap_or_else(|| Value::Object(Map::new()))
     }
 
@@ -305,7 +312,7 @@ impl<'a> FieldManager<'a> {
         if self.manager != KUBECTL {
             return Ok(false);
         }
-        let Err(ApplyError::Conflict(_)) = self.apply_set(live, config, applied.clone(), entries.to_vec(), false) else { return Ok(false) };
+        let Err(ApplyError::Conflict(_)) = self.apply_set(live, config, applied, entries.to_vec(), false) else { return Ok(false) };
         let annotation = live.get("metadata").and_then(|m| m.get("annotations")).and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
         let Some(last) = annotation.and_then(|text| serde_json::from_str::<Value>(text).ok()) else { return Ok(false) };
         if last.get("apiVersion").and_then(Value::as_str) != Some(self.api_version) {
@@ -314,21 +321,24 @@ impl<'a> FieldManager<'a> {
         let Ok(mut allowed) = walk::field_set(self.schema, &last) else { return Ok(false) };
         let compared = walk::compare(self.schema, &last, live);
         for other in [&compared.modified, &compared.added, &compared.removed] {
-            set::difference(&mut allowed, other);
+            allowed.subtract(other);
         }
         let mut others = entries.to_vec();
         managers::subtract(&mut others, &allowed);
-        match self.apply_set(live, config, applied.clone(), others, false) {
+        match self.apply_set(live, config, applied, others, false) {
             Ok(_) => Ok(true),
             Err(error) => Err(error),
         }
     }
 
     fn compare(&self, old: &Value, new: &Value) -> Comparison {
-        let mut comparison = walk::compare(self.schema, old, new);
+        self.owned(walk::compare(self.schema, old, new))
+    }
+
+    fn owned(&self, mut comparison: Comparison) -> Comparison {
         for found in [&mut comparison.added, &mut comparison.modified, &mut comparison.removed] {
             self.drop_unowned(found);
-            set::remove(found, "metadata.managedFields");
+            found.remove("metadata.managedFields");
         }
         comparison
     }
@@ -336,28 +346,30 @@ impl<'a> FieldManager<'a> {
     /// What the write cannot set, since it goes to another endpoint.
     fn drop_unowned(&self, fields: &mut Set) {
         for path in self.part.unowned {
-            set::remove(fields, path);
+            fields.remove(path);
         }
         if !self.part.owned.is_empty() {
-            *fields = set::select(fields, self.part.owned);
+            *fields = fields.select(self.part.owned);
         }
     }
 
-    fn entry<'v>(&'v self, name: &'v str, operation: Operation, fields: Set) -> Manager<'v> {
+    fn entry<'v>(&'v self, name: &'v str, operation: Operation, fields: &Set) -> Manager<'v> {
+        let mut time = String::with_capacity(20);
+        codec::text::write_time(&mut time, self.now, false);
         Manager {
             name: name.into(),
             operation,
             api_version: self.api_version.into(),
             subresource: self.subresource.into(),
-            time: Some(self.now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string().into()),
-            fields: Cow::Owned(fields),
+            time: Some(time.into()),
+            fields: if fields.is_empty() { listed::NOTHING.into() } else { listed::write(fields).into() },
         }
     }
 }
 
 fn conflicts(entries: &[Manager<'_>], changed: &Set) -> Vec<Conflict> {
     let mut found = Vec::new();
-    for entry in entries.iter().filter(|entry| set::intersects(&entry.fields, changed)) {
+    for entry in entries.iter().filter(|entry| listed::intersects(&entry.fields, changed)) {
         let mut manager = format!("{:?}", entry.name);
         if !entry.subresource.is_empty() {
             manager = format!("{manager} with subresource {:?}", entry.subresource);
@@ -365,7 +377,7 @@ fn conflicts(entries: &[Manager<'_>], changed: &Set) -> Vec<Conflict> {
         if entry.operation == Operation::Update {
             manager = format!("{manager} using {}", entry.api_version);
         }
-        let paths = set::paths(&set::intersection(&entry.fields, changed));
+        let paths = entry.set().intersection(changed).paths();
         found.extend(paths.into_iter().map(|path| Conflict { manager: manager.clone(), path }));
     }
     found.sort_by(|a, b| (&a.manager, &a.path).cmp(&(&b.manager, &b.path)));
@@ -377,35 +389,37 @@ fn managed_fields(object: &Value) -> Option<&Value> {
 }
 
 /// Takes the list of owners out of an object.
-pub fn take_owners(object: &mut dyn Object) -> Option<Value> {
-    let list = object.meta_mut().managed_fields.take()?;
-    let mut object = json!({"metadata": {"managedFields": list.encode_value()}});
-    crate::omit::empties(&mut object, None);
-    take_listed(&mut object)
+pub fn take_owners(object: &mut dyn Object) -> Option<Owners> {
+    let list = object.meta_mut().managed_fields.take().filter(|list| !list.is_empty())?;
+    let shape = crate::facts::type_of(crate::omit::OBJECT_META)?.field("managedFields")?.shape;
+    let mut json = String::with_capacity(1024);
+    written::write(&mut json, Seen::Is(list.view()), shape);
+    Some(Owners::of_text(&json))
 }
 
 /// The same, of its JSON.
-pub fn take_listed(object: &mut Value) -> Option<Value> {
-    object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
+pub fn take_listed(object: &mut Value) -> Option<Owners> {
+    object.get_mut("metadata")?.as_object_mut()?.remove("managedFields").as_ref().map(Owners::of)
 }
 
 /// Writes the list into the object's JSON.
-pub fn put_owners(object: &mut Value, list: Option<&Value>) {
-    if let (Some(list), Some(meta)) = (list, object.get_mut("metadata").and_then(Value::as_object_mut)) {
-        meta.insert("managedFields".into(), list.clone());
+pub fn put_owners(object: &mut Value, list: Option<&Owners>) {
+    if let (Some(list), Some(meta)) = (list.and_then(Owners::to_value), object.get_mut("metadata").and_then(Value::as_object_mut)) {
+        meta.insert("managedFields".into(), list);
     }
 }
 
 /// Whether two lists of owners tell the same, whatever their times: a write that changes nothing else changes nothing.
-pub fn are_same(one: Option<&Value>, other: Option<&Value>) -> bool {
-    one == other || matches!((one, other), (Some(one), Some(other)) if managers::differ_in_time_only(one, other))
+pub fn are_same(one: Option<&Owners>, other: Option<&Owners>) -> bool {
+    let values = || one?.to_value().zip(other?.to_value());
+    one == other || values().is_some_and(|(one, other)| managers::differ_in_time_only(&one, &other))
 }
 
 /// Where nothing else is new, the object gets the old list.
 fn keep_times(old: &Value, new: &mut Value) {
     let (Some(was), Some(is)) = (managed_fields(old), managed_fields(new)) else { return };
     if was != is && managers::differ_in_time_only(is, was) && same_but_managers(old, new) {
-        put_owners(new, Some(was));
+        new["metadata"]["managedFields"] = was.clone();
     }
 }
 

@@ -28,7 +28,7 @@ fn manager(name: &str, seconds: i64) -> FieldManager<'_> {
 fn track(manager: &FieldManager<'_>, old: Option<&Value>, new: &mut Value) {
     let mut old = old.cloned();
     let (live, sent) = (old.as_mut().and_then(take_listed), take_listed(new));
-    let mut owners = manager.track_update(old.as_ref(), live.as_ref(), new, sent.as_ref()).map(Cow::into_owned);
+    let mut owners = manager.track(manager.changes(old.as_ref(), new), live.as_ref(), sent.as_ref());
     if old.as_ref() == Some(new) && are_same(owners.as_ref(), live.as_ref()) {
         owners = live;
     }

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use hashbrown::{HashMap, HashSet};
 use serde_json::{Map, Value};
 
-use super::set::{self, Set};
+use super::set::{Element, Node, Set};
 use crate::facts::{Shape, Special};
 use crate::schema::{Merge, Schema};
 
@@ -40,7 +40,7 @@ fn implied(schema: Schema<'_>) -> Option<&'static Value> {
 }
 
 /// The path element of a list's item. None: the item has none of the keys.
-fn element(merge: Merge<'_>, item: &Value) -> Option<String> {
+fn element(merge: Merge<'_>, item: &Value) -> Option<Element> {
     match merge {
         Merge::Keyed(keys) => {
             let mut fields: Vec<(&str, Value)> = keys.values(item).filter_map(|(name, value)| Some((name, value?))).collect();
@@ -48,19 +48,19 @@ fn element(merge: Merge<'_>, item: &Value) -> Option<String> {
                 return None;
             }
             fields.sort_unstable_by_key(|(name, _)| *name);
-            let mut text = String::from("k:{");
+            let mut text = String::from("{");
             for (at, (name, value)) in fields.iter().enumerate() {
                 let comma = if at == 0 { "" } else { "," };
                 text.push_str(&format!("{comma}\"{name}\":{value}"));
             }
-            Some(text + "}")
+            Some(Element::new(b'k', text + "}"))
         }
-        _ => Some(format!("v:{item}")),
+        _ => Some(Element::new(b'v', item.to_string())),
     }
 }
 
-fn element_at(merge: Merge<'_>, index: usize, item: &Value) -> String {
-    element(merge, item).unwrap_or_else(|| format!("i:{index}"))
+fn element_at(merge: Merge<'_>, index: usize, item: &Value) -> Element {
+    element(merge, item).unwrap_or_else(|| Element::new(b'i', index.to_string()))
 }
 
 /// What differs from an old value to a new one.
@@ -72,7 +72,7 @@ pub struct Comparison {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Change {
+pub enum Change {
     None,
     Added,
     Modified,
@@ -84,10 +84,19 @@ impl Comparison {
         self.added.is_empty() && self.modified.is_empty() && self.removed.is_empty()
     }
 
-    fn attach(&mut self, key: &str, below: Self, own: Change) {
-        set::attach(&mut self.added, key, below.added, own == Change::Added);
-        set::attach(&mut self.modified, key, below.modified, own == Change::Modified);
-        set::attach(&mut self.removed, key, below.removed, own == Change::Removed);
+    pub fn attach(&mut self, element: impl FnOnce() -> Element, below: Self, own: Change) {
+        if own == Change::None && below.is_same() {
+            return;
+        }
+        let element = element();
+        for (set, below, change) in
+            [(&mut self.modified, below.modified, Change::Modified), (&mut self.removed, below.removed, Change::Removed)]
+        {
+            if own == change || !below.is_empty() {
+                set.attach(element.clone(), below, own == change);
+            }
+        }
+        self.added.attach(element, below.added, own == Change::Added);
     }
 }
 
@@ -106,7 +115,7 @@ fn is_empty(value: Option<&Value>) -> bool {
     }
 }
 
-fn compare_at(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, found: &mut Comparison) -> Change {
+pub fn compare_at(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, found: &mut Comparison) -> Change {
     let way = way(schema, [old, new]);
     // An empty value is told from none, and has nothing below.
     let is_leaf = matches!(way, Way::Leaf) || is_empty(old) && is_empty(new);
@@ -133,17 +142,12 @@ fn compare_objects(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>,
         let in_new = new.and_then(|map| map.get(name).or(implied));
         let mut below = Comparison::default();
         let own = compare_at(below_schema, in_old, in_new, &mut below);
-        if own != Change::None || !below.is_same() {
-            found.attach(&format!("f:{name}"), below, own);
-        }
+        found.attach(|| Element::field(name.to_owned()), below, own);
     };
-    for name in old.into_iter().flat_map(Map::keys) {
+    let mut names = [old, new].map(|map| map.into_iter().flat_map(Map::keys).peekable());
+    while let Some(name) = names.iter_mut().filter_map(|side| side.peek().copied()).min() {
         compare_field(name);
-    }
-    for name in new.into_iter().flat_map(Map::keys) {
-        if !old.is_some_and(|old| old.contains_key(name)) {
-            compare_field(name);
-        }
+        names.iter_mut().for_each(|side| _ = side.next_if_eq(&name));
     }
     if let (Some(facts), true) = (schema.facts(), old.is_some() != new.is_some()) {
         let present = old.or(new);
@@ -154,7 +158,7 @@ fn compare_objects(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>,
 }
 
 fn compare_lists(schema: Schema<'_>, merge: Merge<'_>, old: Option<&Value>, new: Option<&Value>, found: &mut Comparison) {
-    let mut items: BTreeMap<String, [Vec<&Value>; 2]> = BTreeMap::new();
+    let mut items: BTreeMap<Element, [Vec<&Value>; 2]> = BTreeMap::new();
     for (side, list) in [old, new].into_iter().enumerate() {
         for (index, item) in list.and_then(Value::as_array).into_iter().flatten().enumerate() {
             items.entry(element_at(merge, index, item)).or_default()[side].push(item);
@@ -170,9 +174,7 @@ fn compare_lists(schema: Schema<'_>, merge: Merge<'_>, old: Option<&Value>, new:
             (old, new) if old == new => Change::None,
             _ => Change::Modified,
         };
-        if own != Change::None || !below.is_same() {
-            found.attach(&key, below, own);
-        }
+        found.attach(|| key, below, own);
     }
 }
 
@@ -183,7 +185,7 @@ pub struct Undeclared(pub String);
 /// The fields that a configuration has.
 pub fn field_set(schema: Schema<'_>, value: &Value) -> Result<Set, Undeclared> {
     let mut walk = FieldSetWalk::default();
-    let mut found = Set::new();
+    let mut found = Set::default();
     walk.value(schema, value, &mut found);
     match walk.errors.as_slice() {
         [] => Ok(found),
@@ -194,7 +196,7 @@ pub fn field_set(schema: Schema<'_>, value: &Value) -> Result<Set, Undeclared> {
 
 /// The fields that a stored object has; what its schema does not know is left out.
 pub fn field_set_of_stored(schema: Schema<'_>, value: &Value) -> Set {
-    let mut found = Set::new();
+    let mut found = Set::default();
     FieldSetWalk::default().value(schema, value, &mut found);
     found
 }
@@ -237,10 +239,10 @@ impl FieldSetWalk {
             self.path.push('.');
             self.path.push_str(name);
             if let Some((below_schema, is_named)) = schema.child(name) {
-                let mut below = Set::new();
+                let mut below = Set::default();
                 let is_leaf = self.value(below_schema, item, &mut below);
                 let is_bare = item.is_null() || item.as_object().is_some_and(Map::is_empty);
-                set::attach(found, format!("f:{name}"), below, is_leaf || is_bare || !is_named);
+                found.attach(Element::field(name.clone()), below, is_leaf || is_bare || !is_named);
             } else {
                 self.error("field not declared in schema");
             }
@@ -249,22 +251,24 @@ impl FieldSetWalk {
     }
 
     fn list(&mut self, schema: Schema<'_>, merge: Merge<'_>, list: &[Value], found: &mut Set) {
+        let mut items = BTreeMap::new();
         for (index, item) in list.iter().enumerate() {
             let Some(key) = element(merge, item) else {
                 self.error(format_args!("element {index}: associative list with keys has an element that omits all key fields"));
                 continue;
             };
-            if let (Merge::Keyed(_), true) = (merge, found.contains_key(&key)) {
-                self.error(format_args!("duplicate entries for key {}", set::element_text(&key)));
+            if let (Merge::Keyed(_), true) = (merge, items.contains_key(&key)) {
+                self.error(format_args!("duplicate entries for key {key}"));
                 continue;
             }
             let mark = self.path.len();
-            self.path.push_str(&set::element_text(&key));
-            let mut below = Set::new();
+            self.path.push_str(&key.to_string());
+            let mut below = Set::default();
             self.value(schema.item(), item, &mut below);
             self.path.truncate(mark);
-            set::attach(found, key, below, true);
+            items.insert(key, below);
         }
+        items.into_iter().for_each(|(key, below)| found.attach(key, below, true));
     }
 }
 
@@ -296,14 +300,13 @@ fn mismatch(schema: Schema<'_>, value: &Value) -> Option<String> {
 
 /// The set with every named field on the way to a member a member too.
 pub fn with_named_fields(schema: Schema<'_>, set: &Set) -> Set {
-    let mut filled = Set::new();
-    for (key, node) in set {
-        let Some(node) = node.as_object().filter(|_| key != ".") else { continue };
-        let (below_schema, is_named) = match key.split_at_checked(2) {
-            Some(("f:", name)) => child(schema, name),
+    let mut filled = Set::default();
+    for node in set.nodes() {
+        let (below_schema, is_named) = match node.element.parts() {
+            (b'f', name) => child(schema, name),
             _ => (schema.item(), false),
         };
-        set::attach(&mut filled, key, with_named_fields(below_schema, node), is_named || set::is_member(node));
+        filled.attach(node.element.clone(), with_named_fields(below_schema, &node.below), is_named || node.is_member);
     }
     filled
 }
@@ -328,40 +331,40 @@ pub fn merge(schema: Schema<'_>, live: Option<&Value>, config: &Value) -> Value 
 
 /// Keeps the order of the configuration among its items, and items that it does not have where they are between shared ones.
 fn merge_lists(schema: Schema<'_>, keys: Merge<'_>, live: &[Value], config: &[Value]) -> Vec<Value> {
-    let name = |list: &[Value]| -> Vec<String> { list.iter().enumerate().map(|(at, item)| element_at(keys, at, item)).collect() };
+    let name = |list: &[Value]| -> Vec<Element> { list.iter().enumerate().map(|(at, item)| element_at(keys, at, item)).collect() };
     let (live_names, config_names) = (name(live), name(config));
-    let in_config: HashSet<&str> = config_names.iter().map(String::as_str).collect();
-    let mut in_live: HashMap<&str, &Value> = HashMap::with_capacity(live.len());
+    let in_config: HashSet<&Element> = config_names.iter().collect();
+    let mut in_live: HashMap<&Element, &Value> = HashMap::with_capacity(live.len());
     for (name, item) in live_names.iter().zip(live) {
         in_live.entry(name).or_insert(item);
     }
-    let mut shared = config_names.iter().map(String::as_str).filter(|name| in_live.contains_key(name)).peekable();
+    let mut shared = config_names.iter().filter(|name| in_live.contains_key(name)).peekable();
     let mut merged = Vec::with_capacity(live.len() + config.len());
-    let mut done: HashSet<&str> = HashSet::new();
+    let mut done: HashSet<&Element> = HashSet::default();
     let (mut l, mut r) = (0, 0);
     while l < live.len() || r < config.len() {
         if l < live.len() {
-            let name = live_names[l].as_str();
+            let name = &live_names[l];
             if !in_config.contains(name) {
                 merged.push(live[l].clone());
                 l += 1;
                 continue;
             }
-            let is_next = r < config.len() && name == config_names[r];
+            let is_next = r < config.len() && *name == config_names[r];
             if !is_next && (done.contains(name) || r >= config.len() || shared.peek().is_some_and(|next| *next != name)) {
                 l += 1;
                 continue;
             }
         }
         if r < config.len() {
-            let name = config_names[r].as_str();
+            let name = &config_names[r];
             if done.insert(name) {
                 merged.push(merge(schema.item(), in_live.get(name).copied(), &config[r]));
             }
             if shared.peek() == Some(&name) {
                 shared.next();
             }
-            if l < live.len() && live_names[l] == name {
+            if l < live.len() && live_names[l] == *name {
                 l += 1;
             }
             r += 1;
@@ -376,9 +379,9 @@ pub fn remove(schema: Schema<'_>, value: &Value, unwanted: &Set) -> Option<Value
         (Way::Object, Value::Object(map)) => {
             let mut kept = Map::new();
             for (name, item) in map {
-                match set::get(unwanted, &format!("f:{name}")) {
-                    Some((_, true)) => {}
-                    Some((below, false)) => {
+                match unwanted.get((b'f', name)) {
+                    Some(Node { is_member: true, .. }) => {}
+                    Some(Node { below, .. }) => {
                         kept.extend(remove(child(schema, name).0, item, below).map(|item| (name.clone(), item)));
                     }
                     None => _ = kept.insert(name.clone(), item.clone()),
@@ -389,9 +392,9 @@ pub fn remove(schema: Schema<'_>, value: &Value, unwanted: &Set) -> Option<Value
         (Way::List(keys), Value::Array(list)) => {
             let mut kept = Vec::new();
             for (index, item) in list.iter().enumerate() {
-                match set::get(unwanted, &element_at(keys, index, item)) {
-                    Some((_, true)) => {}
-                    Some((below, false)) => kept.extend(remove(schema.item(), item, below)),
+                match unwanted.get(element_at(keys, index, item).parts()) {
+                    Some(Node { is_member: true, .. }) => {}
+                    Some(Node { below, .. }) => kept.extend(remove(schema.item(), item, below)),
                     None => kept.push(item.clone()),
                 }
             }

@@ -83,6 +83,8 @@ pub struct CustomRow {
     api_version: &'static str,
     /// As the definition has it, with what every object has: apiVersion, kind, metadata.
     schema: Value,
+    /// What the definition says of metadata: limits of `name` and `generateName`.
+    names: Value,
     /// Whether the definition has any.
     has_schema: bool,
     columns: &'static [Column],
@@ -144,11 +146,12 @@ impl CustomRow {
         // The owner of the bytes knows the fields of all versions: by what it says they are selected.
         let selects = spec.versions.iter().filter(|other| version.storage || other.name == version.name);
         let selectable: BTreeSet<&str> = selects.flat_map(|v| v.selectable_fields.iter().flatten()).map(|f| f.json_path.as_str()).collect();
-        let schema = complete(version);
+        let (schema, limits) = complete(version);
         Self {
             api_version: interned::text(&info.api_version()),
             rules: Rules::new(&schema),
             schema,
+            names: limits,
             has_schema: version.schema.as_ref().is_some_and(|schema| schema.open_api_v3_schema.is_some()),
             columns,
             cells,
@@ -179,6 +182,17 @@ impl CustomRow {
         rules::run(rules, &custom(object).to_value(), old.as_ref(), errors);
     }
 
+    /// What the schema is about. Metadata has rules of its own, but is there for whoever demands it.
+    fn content(&self, object: &dyn Object) -> Value {
+        let mut content = Value::Object(custom(object).fields.clone());
+        for name in self.schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            if matches!(name, "apiVersion" | "kind" | "metadata") {
+                content[name] = "".into();
+            }
+        }
+        content
+    }
+
     fn object(&self, mut value: Value) -> Result<CustomObject, DecodeError> {
         structure::prune(&mut value, &self.schema);
         let Value::Object(mut fields) = value else { return Err(DecodeError("the object is no JSON object".into())) };
@@ -196,8 +210,8 @@ fn pointer(path: &str) -> &'static str {
     interned::text(&JsonPath::parse(path).and_then(|path| path.pointer()).unwrap_or_default())
 }
 
-/// The schema with what every object has. Metadata is that of all kinds, whatever the definition says of it.
-fn complete(version: &CustomResourceDefinitionVersion) -> Value {
+/// The schema with what every object has, and what the definition says of metadata, which is that of all kinds.
+fn complete(version: &CustomResourceDefinitionVersion) -> (Value, Value) {
     let given = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
     let mut schema = given.map(Codec::encode_value).unwrap_or_else(|| json!({}));
     schema["type"] = "object".into();
@@ -205,12 +219,13 @@ fn complete(version: &CustomResourceDefinitionVersion) -> Value {
     if !schema["properties"].is_object() {
         schema["properties"] = json!({});
     }
+    let mut metadata = None;
     if let Some(properties) = schema["properties"].as_object_mut() {
-        properties.remove("metadata");
+        metadata = properties.remove("metadata");
         properties.insert("apiVersion".into(), json!({"type": "string"}));
         properties.insert("kind".into(), json!({"type": "string"}));
     }
-    schema
+    (schema, metadata.unwrap_or_default())
 }
 
 /// Name, then the definition's own or the age (apiextensions-apiserver/pkg/registry/customresource/tableconvertor).
@@ -322,16 +337,15 @@ impl Row for CustomRow {
     fn prepare_delete(&self, _object: &mut dyn Object, _now: &Time) {}
 
     fn validate(&self, object: &dyn Object, errors: &mut FieldErrors) {
-        let fields = Value::Object(custom(object).fields.clone());
-        let mut schema = std::borrow::Cow::Borrowed(&self.schema);
-        // Whoever demands these has them: they are no longer among the fields.
-        let is_given = |name: &Value| matches!(name.as_str(), Some("apiVersion" | "kind" | "metadata"));
-        if self.schema["required"].as_array().is_some_and(|required| required.iter().any(is_given))
-            && let Some(required) = schema.to_mut()["required"].as_array_mut()
-        {
-            required.retain(|name| !is_given(name));
+        let names = json!({"name": object.meta().name, "generateName": object.meta().generate_name});
+        for (field, schema) in self.names["properties"].as_object().into_iter().flatten().filter(|(field, _)| !names[field].is_null()) {
+            validate::validate(&api::Path::new("metadata").child(field), &names[field], schema, errors);
         }
-        validate::validate(&api::Path::default(), &fields, &schema, errors);
+        validate::validate(&api::Path::default(), &self.content(object), &self.schema, errors);
+    }
+
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+        validate::changed(&api::Path::default(), &self.content(object), Some(&self.content(old)), &self.schema, errors);
     }
 
     fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
@@ -343,11 +357,15 @@ impl Row for CustomRow {
     }
 
     fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        self.validate(object, errors);
+        if let (Some(status), Some(schema)) = (custom(object).fields.get("status"), self.schema["properties"].get("status")) {
+            validate::changed(&api::Path::new("status"), status, custom(old).fields.get("status"), schema, errors);
+        }
         self.judge(object, Some(old), errors);
     }
 
-    fn validate_part(&self, _object: &dyn Object, _part: &str, _old: &dyn Object, _errors: &mut FieldErrors) {}
+    fn validate_part(&self, object: &dyn Object, _part: &str, old: &dyn Object, errors: &mut FieldErrors) {
+        self.judge(object, Some(old), errors);
+    }
 
     fn spec_changed(&self, object: &dyn Object, old: &dyn Object) -> bool {
         let spec = |object: &dyn Object| {

@@ -75,3 +75,55 @@ fn schemas_are_in_openapi() {
     assert!(patch["application/merge-patch+json"].is_object() && patch["application/strategic-merge-patch+json"].is_null(), "{patch}");
     assert!(!crate::openapi::v2_protobuf(&crate::openapi::v2(&[row])).is_empty());
 }
+
+/// A version with status and scale, and the errors of a write of `part` to it.
+fn refusals(properties: Value) -> impl Fn(&str, Option<Value>, Value) -> Vec<String> {
+    let mut definition = definition();
+    let schema = json!({"openAPIV3Schema": {"type": "object", "properties": properties}});
+    definition.spec.versions[0].schema = serde_json::from_value(schema).unwrap();
+    let row = rows_of(&definition)[0].0.clone();
+    move |part, old, new| {
+        let (mut errors, new) = (FieldErrors::default(), row.from_value(&new).unwrap());
+        match old.map(|old| row.from_value(&old).unwrap()) {
+            None => crate::validation::created(&*row, &*new, &mut errors),
+            Some(old) => crate::validation::changed(&*row, part, &*new, &*old, &mut errors),
+        }
+        errors.0.iter().map(|error| error.path.to_string()).collect()
+    }
+}
+
+#[test]
+fn only_what_is_unchanged_may_stay_wrong() {
+    let short = json!({"type": "string", "maxLength": 2});
+    let item = json!({"type": "object", "required": ["name", "text"], "properties": {"name": {"type": "string"}, "text": short}});
+    let keyed = json!({"type": "array", "items": item, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"]});
+    let spec = json!({"text": short, "other": short, "keyed": keyed, "plain": {"type": "array", "items": short}});
+    let status = json!({"type": "object", "properties": {"text": short, "other": short}});
+    let refused = refusals(json!({"spec": {"type": "object", "properties": spec}, "status": status}));
+    let old = json!({"spec": {"text": "long", "keyed": [{"name": "a"}], "plain": ["long"]}, "status": {"text": "long"}});
+    let check = |part: &str, change: Value, expected: &[&str]| {
+        let mut new = old.clone();
+        json_patch::merge(&mut new, &change);
+        assert_eq!(refused(part, Some(old.clone()), new), expected, "{change}");
+    };
+    check("", json!({"spec": {"other": "ok"}}), &[]);
+    check("", json!({"spec": {"text": "longer"}}), &["spec.text"]);
+    check("", json!({"spec": {"keyed": [{"name": "b", "text": ""}, {"name": "a"}]}}), &[]);
+    check("", json!({"spec": {"keyed": [{"name": "a"}, {"name": "b"}]}}), &["spec.keyed[1].text"]);
+    check("", json!({"spec": {"keyed": [{"name": "a"}, {"name": "a"}]}}), &["spec.keyed[1]"]);
+    check("", json!({"spec": {"plain": ["long", "ok"]}}), &["spec.plain[0]"]);
+    check("status", json!({"status": {"other": "ok"}}), &[]);
+    check("status", json!({"status": {"text": "longer"}}), &["status.text"]);
+}
+
+#[test]
+fn rules_hold_for_scale_and_limits_for_names() {
+    let rules = json!([{"rule": "self.replicas <= 3"}]);
+    let spec = json!({"type": "object", "x-kubernetes-validations": rules, "properties": {"replicas": {"type": "integer"}}});
+    let metadata = json!({"type": "object", "properties": {"name": {"type": "string", "pattern": "^a"}}});
+    let refused = refusals(json!({"spec": spec, "metadata": metadata}));
+    let object = |name: &str, replicas: u8| json!({"metadata": {"name": name}, "spec": {"replicas": replicas}});
+    assert_eq!(refused("scale", Some(object("a", 1)), object("a", 4)), ["spec"]);
+    assert_eq!(refused("", None, object("b", 1)), ["metadata.name"]);
+    assert!(refused("scale", Some(object("b", 1)), object("b", 3)).is_empty() && refused("", None, object("a", 1)).is_empty());
+}

@@ -15,7 +15,12 @@ use crate::validation::{each, metadata};
 
 /// Adds what is wrong with `value`.
 pub fn validate(path: &Path, value: &Value, schema: &Value, errors: &mut FieldErrors) {
-    if value.is_null() && flag(schema, "nullable") {
+    changed(path, value, None, schema, errors);
+}
+
+/// The same for a value that takes the place of `old`. What stays as it was may stay wrong: the schema may have come later (KEP-4008).
+pub fn changed(path: &Path, value: &Value, old: Option<&Value>, schema: &Value, errors: &mut FieldErrors) {
+    if old == Some(value) || value.is_null() && flag(schema, "nullable") {
         return;
     }
     if !fits_type(value, schema) {
@@ -32,8 +37,8 @@ pub fn validate(path: &Path, value: &Value, schema: &Value, errors: &mut FieldEr
     match value {
         Value::String(string) => strings(path, string, schema, errors),
         Value::Number(_) => numbers(path, value, schema, errors),
-        Value::Array(items) => lists(path, items, schema, errors),
-        Value::Object(_) => objects(path, value, schema, errors),
+        Value::Array(items) => lists(path, items, old.and_then(Value::as_array).map_or(&[], Vec::as_slice), schema, errors),
+        Value::Object(_) => objects(path, value, old, schema, errors),
         _ => {}
     }
     combinations(path, value, schema, errors);
@@ -136,41 +141,45 @@ fn numbers(path: &Path, value: &Value, schema: &Value, errors: &mut FieldErrors)
     }
 }
 
-fn lists(path: &Path, items: &[Value], schema: &Value, errors: &mut FieldErrors) {
+fn lists(path: &Path, items: &[Value], had: &[Value], schema: &Value, errors: &mut FieldErrors) {
     if let Some(max) = count(schema, "maxItems").filter(|max| items.len() > *max) {
         errors.too_many(path, items.len(), max);
     }
     if let Some(min) = count(schema, "minItems").filter(|min| items.len() < *min) {
         errors.invalid(path, items.len().to_string().as_str(), &format!("{path} in body should have at least {min} items"));
     }
-    if let Some(inner) = schema.get("items") {
-        for (index, item) in items.iter().enumerate() {
-            validate(&path.index(index), item, inner, errors);
+    let before: HashMap<String, &Value> = had.iter().filter_map(|item| Some((key_of(item, schema)?.to_string(), item))).collect();
+    let had_duplicates = !before.is_empty() && before.len() < had.len();
+    let (mut seen, mut twice) = (hashbrown::HashSet::new(), FieldErrors::default());
+    for (index, item) in items.iter().enumerate() {
+        let (path, mut old) = (path.index(index), None);
+        if let Some(key) = key_of(item, schema) {
+            let text = key.to_string();
+            old = before.get(&text).copied();
+            if !seen.insert(text) && !had_duplicates {
+                twice.duplicate(&path, &key);
+            }
+        }
+        if let Some(inner) = schema.get("items") {
+            changed(&path, item, old, inner, errors);
         }
     }
-    duplicates(path, items, schema, errors);
+    errors.0.extend(twice.0);
 }
 
-/// Items of sets, and keys of lists that are maps, are there once.
-fn duplicates(path: &Path, items: &[Value], schema: &Value, errors: &mut FieldErrors) {
-    let keys = schema.get("x-kubernetes-list-map-keys").and_then(Value::as_array);
-    let key_of = |item: &Value| match (schema.get("x-kubernetes-list-type").and_then(Value::as_str), keys) {
-        (Some("set"), _) => Some(item.clone()),
-        (Some("map"), Some(keys)) => {
-            let names = keys.iter().filter_map(Value::as_str);
+/// What tells the items of a set apart, or those of a list that is a map. Others have nothing by which they could be found again.
+fn key_of(item: &Value, schema: &Value) -> Option<Value> {
+    match schema.get("x-kubernetes-list-type").and_then(Value::as_str)? {
+        "set" => Some(item.clone()),
+        "map" => {
+            let names = schema.get("x-kubernetes-list-map-keys")?.as_array()?.iter().filter_map(Value::as_str);
             Some(names.filter_map(|name| Some((name.to_owned(), item.get(name)?.clone()))).collect())
         }
         _ => None,
-    };
-    let mut seen = hashbrown::HashSet::new();
-    for (index, key) in items.iter().filter_map(key_of).enumerate() {
-        if !seen.insert(key.to_string()) {
-            errors.duplicate(&path.index(index), &key);
-        }
     }
 }
 
-fn objects(path: &Path, value: &Value, schema: &Value, errors: &mut FieldErrors) {
+fn objects(path: &Path, value: &Value, old: Option<&Value>, schema: &Value, errors: &mut FieldErrors) {
     let Some(fields) = value.as_object() else { return };
     // The object itself has its own rules.
     if flag(schema, "x-kubernetes-embedded-resource") && !path.as_str().is_empty() {
@@ -190,7 +199,7 @@ fn objects(path: &Path, value: &Value, schema: &Value, errors: &mut FieldErrors)
     for (name, value) in fields {
         let named = schema.get("properties").and_then(|properties| properties.get(name));
         if let Some(inner) = named.or_else(|| schema.get("additionalProperties").filter(|values| values.is_object())) {
-            validate(&path.child(name), value, inner, errors);
+            changed(&path.child(name), value, old.and_then(|old| old.get(name)), inner, errors);
         }
     }
 }

@@ -32,7 +32,7 @@ pub fn set_text(field: &mut Option<String>, value: &str) {
 
 /// Amounts in canonical form, rounded up to thousandths.
 pub fn resource_list(list: &mut Option<BTreeMap<String, Quantity>>) {
-    for amount in list.iter_mut().flatten().map(|(_, amount)| amount) {
+    for amount in list.iter_mut().flatten().map(|(_, amount)| amount).filter(|amount| !quantity::is_plainly_canonical(&amount.0)) {
         if let Ok(parsed) = quantity::parse(&amount.0) {
             *amount = parsed.round_up_milli().to_quantity();
         }

@@ -87,7 +87,7 @@ pub fn persistent(spec: &mut PersistentVolumeSpec) {
 
 /// Without any source: it is an emptyDir.
 fn is_bare(volume: &Volume) -> bool {
-    *volume == Volume { name: volume.name.clone(), ..Volume::default() }
+    (volume as &dyn codec::Fields).names().all(|field| field == "name")
 }
 
 fn projected(source: &mut ProjectedVolumeSource) {

@@ -26,6 +26,8 @@ pub struct TypeFacts {
     pub fields: Box<[Field]>,
     /// Places in `fields`, by protobuf path; those without one are left out.
     by_path: Box<[u16]>,
+    /// Made when the parts of a value are first seen.
+    pub(crate) layout: OnceLock<Option<crate::written::Layout>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,7 +208,8 @@ fn finish((head, mut fields): (&'static str, Vec<Field>)) -> TypeFacts {
     fields.sort_unstable_by_key(|field| field.name);
     let mut by_path: Vec<u16> = (0_u16..).take(fields.len()).filter(|&at| !fields[usize::from(at)].path.is_empty()).collect();
     by_path.sort_unstable_by(|&a, &b| fields[usize::from(a)].path.cmp(&fields[usize::from(b)].path));
-    TypeFacts { name, special: special(name), is_atomic: flags == "atomic", fields: fields.into_boxed_slice(), by_path: by_path.into() }
+    let (fields, by_path) = (fields.into(), by_path.into());
+    TypeFacts { name, special: special(name), is_atomic: flags == "atomic", fields, by_path, layout: OnceLock::new() }
 }
 
 fn special(name: &str) -> Special {

@@ -1,12 +1,14 @@
 //! JSON patch (RFC 6902), merge patch (RFC 7386) and Kubernetes' strategic merge patch, with upstream's errors
 //! (apiserver/pkg/endpoints/handlers/patch.go). They only make a value: decoding, defaulting and validating it is the pipeline's.
 
+mod direct;
 mod strategic;
 
 use api::status::{Reason, StatusError};
 use json_patch::PatchOperation;
 use serde_json::Value;
 
+pub use direct::directly;
 pub use strategic::{DELETE_ITEMS, DIRECTIVE, Place, RETAIN_KEYS, SET_ORDER, strategic_merge};
 
 /// A JSON patch has at most so many operations, as upstream.

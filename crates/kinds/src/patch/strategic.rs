@@ -50,7 +50,7 @@ impl Place {
         facts::id_of(schema).map(|id| Self::root(Shape::Type(id)))
     }
 
-    fn root(shape: Shape) -> Self {
+    pub(super) fn root(shape: Shape) -> Self {
         Self { shape: Some(shape), strategy: Strategy::default(), merge_key: None, depth: 0 }
     }
 
@@ -83,7 +83,7 @@ impl Place {
     }
 }
 
-fn merge_map(mut original: Object, mut patch: Object, place: Place) -> Result<Object> {
+pub(super) fn merge_map(mut original: Object, mut patch: Object, place: Place) -> Result<Object> {
     if place.depth > MAX_DEPTH {
         return Err(bad("the patch nests too deeply"));
     }

@@ -1,10 +1,6 @@
 //! Reads the fields that field selectors may name out of an object's JSON, without making the object: each write and each start of the server does it.
 
-use std::borrow::Cow;
-use std::fmt;
-
-use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use codec::{Cursor, places};
 
 /// A field of a kind: what it is called, and where it is.
 #[derive(Clone, Copy, Debug)]
@@ -29,124 +25,52 @@ impl Selectable {
     }
 }
 
-/// The fields' values, in their order.
-pub fn read(json: &[u8], fields: &[Selectable]) -> Result<Vec<String>, serde_json::Error> {
-    let wanted: Vec<&str> = fields.iter().map(|field| field.path).chain(fields.iter().map(|field| field.or_path)).collect();
-    let mut found = vec![String::new(); wanted.len()];
-    let mut parser = serde_json::Deserializer::from_slice(json);
-    Object { wanted: wanted.iter().copied().enumerate().filter(|(_, path)| !path.is_empty()).collect(), found: &mut found }
-        .deserialize(&mut parser)?;
-    let others = found.split_off(fields.len());
-    let pick = |((first, second), field): ((String, String), &Selectable)| {
-        [first, second].into_iter().find(|text| !text.is_empty()).unwrap_or_else(|| field.empty.to_owned())
-    };
-    Ok(found.into_iter().zip(others).zip(fields).map(pick).collect())
+/// The fields' values, in their order. None: the text is no object. There are 32 fields at most.
+pub fn read(json: &[u8], fields: &[Selectable]) -> Option<Vec<String>> {
+    let paths: Vec<&str> = fields.iter().map(|field| field.path).chain(fields.iter().map(|field| field.or_path)).collect();
+    let wanted = paths.iter().enumerate().map(|(at, path)| u64::from(!path.is_empty()) << at).sum();
+    let (mut found, mut from) = (vec![String::new(); paths.len()], Cursor::of(json)?);
+    object(&mut from, &paths, wanted, 0, &mut found)?;
+    from.end()?;
+    for (at, field) in fields.iter().enumerate() {
+        if found[at].is_empty() {
+            found.swap(at, fields.len() + at);
+        }
+        if found[at].is_empty() {
+            found[at].push_str(field.empty);
+        }
+    }
+    found.truncate(fields.len());
+    Some(found)
 }
 
-/// An object below which some paths end.
-struct Object<'w, 'f> {
-    /// The place of each value, and the path to it from here.
-    wanted: Vec<(usize, &'w str)>,
-    found: &'f mut [String],
-}
-
-impl<'de> DeserializeSeed<'de> for Object<'_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_any(self)
+/// `wanted`: a bit for each of the paths that lead through this object; `walked` of their bytes lie behind.
+fn object(from: &mut Cursor<'_>, paths: &[&str], wanted: u64, walked: usize, found: &mut [String]) -> Option<()> {
+    if from.null() {
+        return Some(());
     }
-}
-
-impl<'de> Visitor<'de> for Object<'_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some(Key(key)) = map.next_key()? {
-            let mut below = Vec::new();
-            let mut ends = Vec::new();
-            for (place, path) in &self.wanted {
-                match path.split_once('.') {
-                    Some((first, rest)) if first == key => below.push((*place, rest)),
-                    None if *path == key => ends.push(*place),
-                    _ => {}
-                }
-            }
-            if !below.is_empty() {
-                map.next_value_seed(Object { wanted: below, found: self.found })?;
-            } else if ends.is_empty() {
-                map.next_value::<IgnoredAny>()?;
-            } else {
-                let Scalar(text) = map.next_value()?;
-                ends.into_iter().for_each(|place| self.found[place].clone_from(&text));
+    from.fields(|from, name| {
+        let (end, mut below, mut here) = (walked + name.len(), 0, 0);
+        for at in places(wanted) {
+            let path = paths[at].as_bytes();
+            let bits = match path.get(end) {
+                Some(b'.') => &mut below,
+                None if path.len() == end => &mut here,
+                _ => continue,
+            };
+            *bits |= u64::from(path[walked..end] == *name.as_bytes() && !name.contains('.')) << at;
+        }
+        match from.peek()? {
+            _ if below != 0 => object(from, paths, below, end + 1, found),
+            b'{' | b'[' | b'n' => from.skip(),
+            _ if here == 0 => from.skip(),
+            first => {
+                let text = if first == b'"' { from.text()? } else { from.literal()?.into() };
+                places(here).for_each(|at| text.as_ref().clone_into(&mut found[at]));
+                Some(())
             }
         }
-        Ok(())
-    }
-}
-
-#[derive(Deserialize)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
-
-/// The text of a value; none for what is no scalar.
-struct Scalar(String);
-
-impl<'de> Deserialize<'de> for Scalar {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-
-        impl<'de> Visitor<'de> for Text {
-            type Value = Scalar;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text, a number or a boolean")
-            }
-
-            fn visit_str<E: Error>(self, text: &str) -> Result<Scalar, E> {
-                Ok(Scalar(text.to_owned()))
-            }
-
-            fn visit_bool<E: Error>(self, value: bool) -> Result<Scalar, E> {
-                Ok(Scalar(value.to_string()))
-            }
-
-            fn visit_i64<E: Error>(self, value: i64) -> Result<Scalar, E> {
-                Ok(Scalar(value.to_string()))
-            }
-
-            fn visit_u64<E: Error>(self, value: u64) -> Result<Scalar, E> {
-                Ok(Scalar(value.to_string()))
-            }
-
-            fn visit_f64<E: Error>(self, value: f64) -> Result<Scalar, E> {
-                Ok(Scalar(value.to_string()))
-            }
-
-            fn visit_unit<E: Error>(self) -> Result<Scalar, E> {
-                Ok(Scalar(String::new()))
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Scalar, A::Error> {
-                while list.next_element::<IgnoredAny>()?.is_some() {}
-                self.visit_unit()
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Scalar, A::Error> {
-                while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-                self.visit_unit()
-            }
-        }
-
-        deserializer.deserialize_any(Text)
-    }
+    })
 }
 
 #[cfg(test)]
@@ -170,6 +94,6 @@ mod tests {
         check(r#"{"source":{"component":"c"},"reporting":"r"}"#, ["", "false", "c"]);
         check(r#"{"spec":null,"source":{},"reporting":"r","spec.nodeName":"no"}"#, ["", "false", "r"]);
         check(r#"{"spec":{"nodeName":{"a":1},"hostNetwork":null,"nodeNames":"no"}}"#, ["", "false", ""]);
-        assert!(read(b"[1]", FIELDS).is_err() && read(b"{\"spec\":", FIELDS).is_err());
+        assert!(read(b"[1]", FIELDS).is_none() && read(b"{\"spec\":", FIELDS).is_none());
     }
 }

@@ -51,13 +51,13 @@ pub fn created(row: &dyn Row, object: &dyn Object, errors: &mut FieldErrors) {
 pub fn changed(row: &dyn Row, part: &str, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
     match part {
         "" => {
-            still_valid(row, object, old, errors);
+            row.validate_again(object, old, errors);
             row.validate_update(object, old, errors);
         }
         "status" => row.validate_status_update(object, old, errors),
         // These change what an update may not (a binding the node's name, a resize the resources): the object must be right, not the change.
         part => {
-            still_valid(row, object, old, errors);
+            row.validate_again(object, old, errors);
             row.validate_part(object, part, old, errors);
         }
     }
@@ -65,7 +65,7 @@ pub fn changed(row: &dyn Row, part: &str, object: &dyn Object, old: &dyn Object,
 
 /// The rules on an object that takes the place of `old`. What is wrong with `old` already may stay: it was written when a rule was not there yet,
 /// and must still be able to change otherwise (upstream tolerates it rule by rule).
-fn still_valid(row: &dyn Row, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+pub(crate) fn still_valid(row: &dyn Row, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
     let mut found = FieldErrors::default();
     row.validate(object, &mut found);
     if found.is_empty() {

@@ -76,7 +76,7 @@ fn source(errors: &mut FieldErrors, path: &Path, spec: &PersistentVolumeSpec, na
         errors.required(path, "must specify a volume type");
         return;
     };
-    volume_sources::check(errors, path, first, value);
+    volume_sources::check(errors, path, first, || value.clone());
     for extra in sources.keys().skip(1) {
         errors.forbidden(&path.child(extra), "may not specify more than 1 volume type");
     }

@@ -48,9 +48,9 @@ const SOURCES: &[Source] = &[
 ];
 
 /// Checks what stands in the field `name`. The field must be there.
-pub fn check(errors: &mut FieldErrors, path: &Path, name: &str, value: &Value) {
+pub fn check(errors: &mut FieldErrors, path: &Path, name: &str, value: impl FnOnce() -> Value) {
     let Some(source) = SOURCES.iter().find(|source| source.field == name) else { return };
-    let path = path.child(source.shown);
+    let (path, value) = (path.child(source.shown), &value());
     for field in source.required.iter().filter(|field| is_empty(&value[**field])) {
         errors.required(&path.child(field), "");
     }

@@ -2,7 +2,7 @@
 
 use api::core::v1::{CSIVolumeSource, EmptyDirVolumeSource, PersistentVolumeClaimTemplate, Volume};
 use api::{FieldErrors, Path, names};
-use serde_json::Value;
+use codec::Fields;
 
 use super::{claims, each, metadata, one_of_present, projected, required, required_text, volume_sources};
 
@@ -101,13 +101,14 @@ const ORDER: &[(&str, &str)] = &[
 ];
 
 fn sources(errors: &mut FieldErrors, path: &Path, volume: &Volume, in_pod: bool) {
-    let Value::Object(fields) = super::shown(volume) else { return };
-    let mut there = ORDER.iter().filter(|(field, _)| fields.contains_key(*field));
+    let fields: &dyn Fields = volume;
+    let given: Vec<&str> = fields.names().filter(|name| *name != "name").collect();
+    let mut there = ORDER.iter().filter(|(field, _)| given.contains(field));
     let Some((first, _)) = there.next() else {
         errors.required(path, "must specify a volume type");
         return;
     };
-    volume_sources::check(errors, path, first, &fields[*first]);
+    volume_sources::check(errors, path, first, || fields.get(first).to_value());
     own_sources(errors, path, first, volume, in_pod);
     for (_, shown) in there {
         errors.forbidden(&path.child(shown), "may not specify more than 1 volume type");

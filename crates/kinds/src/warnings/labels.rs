@@ -67,15 +67,15 @@ pub fn node_term(path: &Path, term: &NodeSelectorTerm, found: &mut Vec<String>) 
     }
 }
 
-fn source(path: &Path, fields: &serde_json::Value, found: &mut Vec<String>) {
-    let there = VOLUME_SOURCES.iter().filter(|(field, _)| fields.get(field).is_some());
+fn source(path: &Path, fields: &dyn codec::Fields, found: &mut Vec<String>) {
+    let there = VOLUME_SOURCES.iter().filter(|(field, _)| fields.names().any(|name| name == *field));
     found.extend(there.map(|(field, text)| format!("{}: {text}", path.child(if *field == "storageos" { "storageOS" } else { field }))));
 }
 
 pub fn volume(path: &Path, volume: &Volume, found: &mut Vec<String>) {
-    source(path, &crate::validation::shown(volume), found);
+    source(path, volume, found);
 }
 
 pub fn persistent_volume(path: &Path, spec: &PersistentVolumeSpec, found: &mut Vec<String>) {
-    source(path, &crate::validation::shown(spec), found);
+    source(path, spec, found);
 }

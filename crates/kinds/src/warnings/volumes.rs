@@ -37,8 +37,8 @@ impl File {
 
     /// The same file, or one in a folder of the other's name.
     fn hides(&self, other: &Self) -> bool {
-        let (a, b) = (format!("{}/", self.path), format!("{}/", other.path));
-        a.starts_with(&b) || b.starts_with(&a)
+        let is_in = |a: &str, b: &str| a.strip_prefix(b).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        is_in(&self.path, &other.path) || is_in(&other.path, &self.path)
     }
 }
 

@@ -109,6 +109,10 @@ impl Kind for Pod {
         validation::pod::pod(errors, self);
     }
 
+    fn is_as_valid_as(&self, old: &Self) -> bool {
+        self.metadata.name == old.metadata.name && self.metadata.annotations == old.metadata.annotations && self.spec == old.spec
+    }
+
     fn validate_create(&self, errors: &mut FieldErrors) {
         validation::pod::created(errors, self);
     }

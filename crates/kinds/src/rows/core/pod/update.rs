@@ -18,6 +18,9 @@ pub fn validate(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
     let path = Path::new("spec");
     let empty = PodSpec::default();
     let (new, old) = (new.spec.as_ref().unwrap_or(&empty), old.spec.as_ref().unwrap_or(&empty));
+    if new == old {
+        return;
+    }
     let inits = |spec: &PodSpec| spec.init_containers.as_ref().map_or(0, Vec::len);
     for (field, is_same) in [("containers", new.containers.len() == old.containers.len()), ("initContainers", inits(new) == inits(old))] {
         if !is_same {
