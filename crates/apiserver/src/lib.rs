@@ -14,6 +14,8 @@ mod discovery;
 mod effects;
 mod egress;
 mod fairness;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod key_pairs;
 mod metrics;
 mod options;

@@ -147,6 +147,7 @@ impl ApiServer {
             leases: Leases::new(options.event_ttl),
             metrics,
             fairness: Arc::new(fairness),
+            pace: fairness::Pace::default(),
             discovery: Discovery::new(table.clone(), aggregation.clone()),
             aggregation,
             health: Health::new(callouts.objects().cache.sources().count()),

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use api::meta::v1::ObjectMeta;
 use codec::Codec;
 use k8s_openapi::Metadata;
+use kinds::apply::Owners;
 use kinds::{DecodeError, Object, RowRef};
 use serde_json::Value;
 
@@ -29,7 +30,7 @@ pub struct Draft {
     form: Form,
     object: Box<dyn Object>,
     /// The list of who owns which fields, where the object does not have it in itself.
-    owners: Option<Arc<Value>>,
+    owners: Option<Owners>,
     /// Made when it is first asked for.
     json: OnceLock<Arc<Value>>,
 }
@@ -67,7 +68,7 @@ impl Draft {
                 Form::Whole(row) => {
                     let mut value = self.object.to_value();
                     kinds::omit::empties(&mut value, row.schema());
-                    kinds::apply::put_owners(&mut value, self.owners.as_deref());
+                    kinds::apply::put_owners(&mut value, self.owners.as_ref());
                     value
                 }
                 Form::Scale(row) => scaled::scale_of(self.object.as_ref(), row.scale()).encode_value(),
@@ -83,7 +84,7 @@ impl Draft {
             Form::Whole(row) => {
                 let mut object = row.from_value(&json)?;
                 row.default_fields(object.as_mut());
-                self.owners = kinds::apply::take_owners(object.as_mut()).map(Arc::new);
+                self.owners = kinds::apply::take_owners(object.as_mut());
                 object
             }
             Form::Scale(row) => row.from_value(&scaled::with_scale(self.object.as_ref(), row.scale(), &json))?,
@@ -93,11 +94,11 @@ impl Draft {
         Ok(())
     }
 
-    pub fn owners(&self) -> Option<&Arc<Value>> {
+    pub fn owners(&self) -> Option<&Owners> {
         self.owners.as_ref()
     }
 
-    pub fn set_owners(&mut self, owners: Option<Arc<Value>>) {
+    pub fn set_owners(&mut self, owners: Option<Owners>) {
         self.json.take();
         self.owners = owners;
     }

@@ -40,6 +40,7 @@ mod templates;
 mod toleration_restriction;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::StatusError;
 use api::features::Features;
@@ -69,11 +70,13 @@ pub trait Plugin: Send + Sync {
     /// Called once at start: for plugins that write other objects. `client` acts as `system:apiserver`.
     fn connect(&self, _client: &kube::Client, _tasks: &base::Tasks) {}
 
-    async fn mutate(&self, _request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
+    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
+        request.was_in_vain = true;
         Ok(())
     }
 
-    async fn validate(&self, _request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
+    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
+        request.was_in_vain = true;
         Ok(())
     }
 }
@@ -103,11 +106,14 @@ fn newest_default<'a>(objects: impl Iterator<Item = &'a ObjectMeta>, annotations
 struct Enabled {
     plugin: Box<dyn Plugin>,
     times: Known,
+    /// Most plugins have one of the two steps. For the other one they are asked once, and have no metrics, as with upstream.
+    mutates: AtomicBool,
+    validates: AtomicBool,
 }
 
 impl From<Box<dyn Plugin>> for Enabled {
     fn from(plugin: Box<dyn Plugin>) -> Self {
-        Self { plugin, times: Known::default() }
+        Self { plugin, times: Known::default(), mutates: true.into(), validates: true.into() }
     }
 }
 
@@ -161,45 +167,41 @@ impl Admission {
     }
 
     pub async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let (started, operation) = (base::clock::monotonic(), request.operation);
-        let mut done = Ok(());
-        while done.is_ok() {
-            let mut before = base::clock::monotonic();
-            for enabled in &self.plugins {
-                done = enabled.plugin.mutate(request).await;
-                before = self.note(enabled, ADMIT, operation, done.is_err(), before);
-                if done.is_err() {
-                    break;
-                }
-            }
-            if done.is_ok() && !request.rounds.another() {
-                break;
-            }
+        let started = base::clock::monotonic();
+        let mut done = self.round(ADMIT, request, started).await;
+        while done.is_ok() && request.rounds.another() {
+            done = self.round(ADMIT, request, base::clock::monotonic()).await;
         }
-        self.meters.step(ADMIT, operation, done.is_err(), started.elapsed());
+        self.meters.step(ADMIT, request.operation, done.is_err(), started.elapsed());
         done
-    }
-
-    /// How long a plugin took since then; gives the time now.
-    fn note(&self, enabled: &Enabled, step: &'static str, operation: Operation, is_rejected: bool, since: Instant) -> Instant {
-        let now = base::clock::monotonic();
-        let took = now.saturating_duration_since(since);
-        self.meters.plugin(enabled.plugin.name(), step, operation, is_rejected, &enabled.times, took);
-        now
     }
 
     pub async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let (started, operation) = (base::clock::monotonic(), request.operation);
-        let (mut before, mut done) = (started, Ok(()));
-        for enabled in &self.plugins {
-            done = enabled.plugin.validate(request).await;
-            before = self.note(enabled, VALIDATE, operation, done.is_err(), before);
-            if done.is_err() {
-                break;
-            }
-        }
-        self.meters.step(VALIDATE, operation, done.is_err(), started.elapsed());
+        let started = base::clock::monotonic();
+        let done = self.round(VALIDATE, request, started).await;
+        self.meters.step(VALIDATE, request.operation, done.is_err(), started.elapsed());
         done
+    }
+
+    /// Asks all that have this step, until one refuses, and notes how long each took.
+    async fn round(&self, step: &'static str, request: &mut AdmissionRequest<'_>, mut before: Instant) -> Result<(), StatusError> {
+        let mutates = step == ADMIT;
+        for enabled in &self.plugins {
+            let has_step = if mutates { &enabled.mutates } else { &enabled.validates };
+            if !has_step.load(Ordering::Relaxed) {
+                continue;
+            }
+            let done = if mutates { enabled.plugin.mutate(request) } else { enabled.plugin.validate(request) }.await;
+            let took = base::clock::monotonic().saturating_duration_since(before);
+            before += took;
+            if std::mem::take(&mut request.was_in_vain) {
+                has_step.store(false, Ordering::Relaxed);
+            } else {
+                self.meters.plugin(enabled.plugin.name(), step, request.operation, done.is_err(), &enabled.times, took);
+            }
+            done?;
+        }
+        Ok(())
     }
 
     /// Runs once when the server is ready: the objects that plugins need (priority classes). `client` acts as `system:apiserver`.

@@ -35,10 +35,9 @@ impl Operation {
     }
 }
 
-/// What the caller asked for beside the object: CreateOptions and its like.
+/// What the caller asked for beside the object: CreateOptions and its like. A patch is shown as the create or update that it comes to.
 #[derive(Clone, Copy)]
 pub struct WriteOptions<'a> {
-    pub verb: &'static str,
     pub query: &'a Query,
     pub delete: Option<&'a DeleteOptions>,
 }
@@ -46,12 +45,11 @@ pub struct WriteOptions<'a> {
 impl WriteOptions<'_> {
     /// As the API has it; null for streams.
     pub fn to_value(self, operation: Operation) -> Value {
-        let kind = match (operation, self.verb) {
-            (Operation::Connect, _) => return Value::Null,
-            (Operation::Delete, _) => "DeleteOptions",
-            (_, "patch") => "PatchOptions",
-            (Operation::Create, _) => "CreateOptions",
-            (Operation::Update, _) => "UpdateOptions",
+        let kind = match operation {
+            Operation::Connect => return Value::Null,
+            Operation::Delete => "DeleteOptions",
+            Operation::Create => "CreateOptions",
+            Operation::Update => "UpdateOptions",
         };
         let mut value = Map::new();
         if let Some(Value::Object(given)) = self.delete.map(Codec::encode_value) {
@@ -63,9 +61,6 @@ impl WriteOptions<'_> {
             if let Some(text) = self.query.text(name).filter(|_| self.delete.is_none()) {
                 value.insert(name.into(), text.into());
             }
-        }
-        if self.query.has("force") && kind == "PatchOptions" {
-            value.insert("force".into(), self.query.flag("force").into());
         }
         let dry_run: Vec<&str> = self.query.all("dryRun").filter(|value| !value.is_empty()).collect();
         if !dry_run.is_empty() {
@@ -99,6 +94,8 @@ pub struct AdmissionRequest<'a> {
     pub rounds: Rounds,
     /// What quotas were charged. Kept with the write, or given back without it.
     pub charges: Vec<Charge>,
+    /// The plugin that was just asked has no such step.
+    pub(crate) was_in_vain: bool,
 }
 
 impl AdmissionRequest<'_> {

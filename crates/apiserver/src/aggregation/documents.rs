@@ -42,8 +42,8 @@ impl Merged {
     pub fn groups(&self, mut local: Value) -> Value {
         for Offer { extension, .. } in &self.0 {
             let Some(groups) = local["groups"].as_array_mut().filter(|_| !extension.group.is_empty()) else { continue };
-            let group = place(groups, extension, |group| group["name"] == extension.group, || json!({"name": extension.group}));
-            add_version(group, extension);
+            let group = self.place(groups, extension, |group| group["name"] == extension.group, || json!({"name": extension.group}));
+            self.add_version(group, extension);
         }
         local
     }
@@ -52,7 +52,7 @@ impl Merged {
     pub fn group(&self, name: &str, local: Option<Value>) -> Option<Value> {
         let mut group = local;
         for Offer { extension, .. } in self.0.iter().filter(|offer| offer.extension.group == name && !name.is_empty()) {
-            add_version(group.get_or_insert_with(|| json!({"kind": "APIGroup", "apiVersion": "v1", "name": name})), extension);
+            self.add_version(group.get_or_insert_with(|| json!({"kind": "APIGroup", "apiVersion": "v1", "name": name})), extension);
         }
         group
     }
@@ -74,12 +74,12 @@ impl Merged {
         for Offer { extension, resources } in &self.0 {
             let Some(items) = local["items"].as_array_mut().filter(|_| !extension.group.is_empty()) else { continue };
             let named = || json!({"metadata": {"name": extension.group, "creationTimestamp": null}, "versions": []});
-            let item = place(items, extension, |item| item["metadata"]["name"] == extension.group, named);
+            let item = self.place(items, extension, |item| item["metadata"]["name"] == extension.group, named);
             let mut version = json!({"version": extension.version, "freshness": if resources.is_some() { "Current" } else { "Stale" }});
             if let Some(resources) = resources {
                 version["resources"] = discovered(resources, extension).into();
             }
-            insert_version(item, extension, version);
+            self.insert_version(item, extension, version);
         }
         local
     }
@@ -130,37 +130,60 @@ impl Description {
     }
 }
 
-/// The extension's group in a list of groups; a new one comes before all of lower priority.
-fn place<'l>(list: &'l mut Vec<Value>, extension: &Extension, is_it: impl Fn(&Value) -> bool, make: impl Fn() -> Value) -> &'l mut Value {
-    let index = list.iter().position(is_it).unwrap_or_else(|| {
-        let name = |group: &Value| group["name"].as_str().or(group["metadata"]["name"].as_str()).unwrap_or_default().to_owned();
-        let is_lower = |group: &Value| priority(&name(group), "").0 < extension.priority.0;
-        let index = list.iter().position(is_lower).unwrap_or(list.len());
-        list.insert(index, make());
-        index
-    });
-    &mut list[index]
-}
-
-fn add_version(group: &mut Value, extension: &Extension) {
-    let version = json!({"groupVersion": format!("{}/{}", extension.group, extension.version), "version": extension.version});
-    insert_version(group, extension, version);
-    group["preferredVersion"] = group["versions"][0].clone();
-}
-
-/// In the order of the versions' priorities. One that is there already is the other server's from now on.
-fn insert_version(group: &mut Value, extension: &Extension, version: Value) {
-    if !group["versions"].is_array() {
-        group["versions"] = json!([]);
+/// The order of groups and versions.
+impl Merged {
+    fn of<'m>(&'m self, group: &'m str) -> impl Iterator<Item = &'m Extension> {
+        self.0.iter().map(|offer| &*offer.extension).filter(move |extension| extension.group == group)
     }
-    let Some(versions) = group["versions"].as_array_mut() else { return };
-    if let Some(known) = versions.iter_mut().find(|known| known["version"] == extension.version) {
-        *known = version;
-        return;
+
+    /// The highest that any of its versions asks for.
+    fn of_group(&self, group: &str) -> i32 {
+        self.of(group).map(|extension| extension.priority.0).max().unwrap_or_else(|| priority(group, "").0)
     }
-    let is_lower = |known: &Value| priority(&extension.group, known["version"].as_str().unwrap_or_default()).1 < extension.priority.1;
-    let index = versions.iter().position(is_lower).unwrap_or(versions.len());
-    versions.insert(index, version);
+
+    fn of_version(&self, group: &str, version: &str) -> i32 {
+        self.of(group).find(|extension| extension.version == version).map_or_else(|| priority(group, version), |found| found.priority).1
+    }
+
+    /// The extension's group in a list of groups; a new one comes before all of lower priority.
+    fn place<'l>(
+        &self,
+        list: &'l mut Vec<Value>,
+        extension: &Extension,
+        is_it: impl Fn(&Value) -> bool,
+        make: impl Fn() -> Value,
+    ) -> &'l mut Value {
+        let index = list.iter().position(is_it).unwrap_or_else(|| {
+            let name = |group: &Value| group["name"].as_str().or(group["metadata"]["name"].as_str()).unwrap_or_default().to_owned();
+            let is_lower = |group: &Value| self.of_group(&name(group)) < self.of_group(&extension.group);
+            let index = list.iter().position(is_lower).unwrap_or(list.len());
+            list.insert(index, make());
+            index
+        });
+        &mut list[index]
+    }
+
+    fn add_version(&self, group: &mut Value, extension: &Extension) {
+        let version = json!({"groupVersion": format!("{}/{}", extension.group, extension.version), "version": extension.version});
+        self.insert_version(group, extension, version);
+        group["preferredVersion"] = group["versions"][0].clone();
+    }
+
+    /// In the order of the versions' priorities. One that is there already is the other server's from now on.
+    fn insert_version(&self, group: &mut Value, extension: &Extension, version: Value) {
+        if !group["versions"].is_array() {
+            group["versions"] = json!([]);
+        }
+        let Some(versions) = group["versions"].as_array_mut() else { return };
+        if let Some(known) = versions.iter_mut().find(|known| known["version"] == extension.version) {
+            *known = version;
+            return;
+        }
+        let order = |version: &str| (self.of_version(&extension.group, version), kinds::custom::versions::rank(version));
+        let is_lower = |known: &Value| order(known["version"].as_str().unwrap_or_default()) < order(&extension.version);
+        let index = versions.iter().position(is_lower).unwrap_or(versions.len());
+        versions.insert(index, version);
+    }
 }
 
 /// The resources of an APIResourceList as aggregated discovery has them (KEP-3352).
@@ -241,5 +264,15 @@ mod tests {
         );
         assert_eq!(thing["subresources"][0]["subresource"], "status");
         assert_eq!(list["items"][1]["versions"][0], json!({"version": "v1", "freshness": "Stale"}));
+    }
+
+    #[test]
+    fn offers_are_ordered_among_themselves() {
+        let offers = [("a", "v1", (20, 5)), ("a", "v1beta1", (5, 10)), ("a", "v2", (5, 5)), ("b", "v1", (10, 1)), ("c", "v1", (30, 1))];
+        let list =
+            Merged(offers.map(|(group, version, priority)| offer(group, version, priority, None)).into()).groups(json!({"groups": []}));
+        assert_eq!(names(&list["groups"], "/name"), ["c", "a", "b"]);
+        assert_eq!(names(&list["groups"][1]["versions"], "/version"), ["v1beta1", "v2", "v1"]);
+        assert_eq!(list["groups"][1]["preferredVersion"]["version"], "v1beta1");
     }
 }

@@ -25,7 +25,7 @@ impl Extension {
             Err(error) => return Ok(response::text(500, format!("{error}\n"))),
         };
         let upgrades = stream::upgrade::requested(request.headers()).is_some();
-        let ours = upgrades.then(|| forward::Ours::of(&mut request));
+        let ours = upgrades.then(|| forward::Ours::of(&mut request, 0));
         let path = request.uri().path().trim_end_matches('/').to_owned();
         let is_watch = upgrades || request.uri().query().is_some_and(|query| query.contains("watch="));
         forward::clean(request.headers_mut(), upgrades);
@@ -44,9 +44,10 @@ impl Extension {
             let message = format!("Timeout: the API server of {} did not answer within {limit:?}", self.name);
             StatusError::new(Reason::Timeout, message)
         })?;
+        let is_redirect = |answer: &Response<_>| answer.status().is_redirection() && answer.headers().contains_key(LOCATION);
         match answered {
             // Whoever follows it would show his credentials elsewhere.
-            Ok(answer) if answer.status().is_redirection() && answer.headers().contains_key(LOCATION) => {
+            Ok(answer) if is_redirect(&answer) && core.options.connections.aggregator_reject_forwarding_redirect => {
                 Ok(response::text(502, "the backend attempted to redirect this request, which is not permitted"))
             }
             Ok(answer) => forward::passed_on(&core.tasks, ours, answer),

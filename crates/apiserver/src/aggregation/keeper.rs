@@ -116,7 +116,7 @@ async fn look_after(api: &Api<APIService>, aggregation: &Aggregation, extension:
     let Some(wanted) = service.spec.as_ref().and_then(|spec| spec.service.as_ref()) else { return true };
     let (namespace, name) = (wanted.namespace.as_deref().unwrap_or_default(), wanted.name.as_deref().unwrap_or_default());
     let target = objects.get::<Service>(Some(namespace), name);
-    let is_its = |entry: &crate::cache::Entry| entry.labels.get("kubernetes.io/service-name").is_some_and(|label| label == name);
+    let is_its = |entry: &crate::cache::Entry| entry.label("kubernetes.io/service-name").is_some_and(|label| label == name);
     let slices = objects.entries::<EndpointSlice>(Some(namespace), is_its);
     let revision = |meta: &ObjectMeta| meta.resource_version.as_deref().and_then(|version| version.parse().ok()).unwrap_or(0);
     let mut found_by = vec![revision(&service.metadata), target.as_deref().map_or(0, |target| revision(&target.metadata))];

@@ -21,7 +21,7 @@ pub use trail::Trail;
 
 use self::file::{Keeping, LogFile};
 use self::options::Format;
-use self::outlet::{Form, Outlet, Output, Sink};
+use self::outlet::{Form, Outlet, Sink, Stream};
 use self::policy::Policy;
 use self::webhook::Webhook;
 use crate::callouts::{Callouts, Named};
@@ -81,11 +81,11 @@ fn read(path: &Path) -> Result<Policy, String> {
 
 fn sink(options: &AuditOptions, path: &Path) -> Result<Arc<dyn Sink>, String> {
     if path == Path::new("-") {
-        return Ok(Arc::new(Output));
+        return Ok(Arc::new(Stream(None)));
     }
     let keeping =
         Keeping::new(options.audit_log_maxsize, options.audit_log_maxbackup, options.audit_log_maxage, options.audit_log_compress);
     LogFile::open(path, keeping)
-        .map(|file| Arc::new(file) as Arc<dyn Sink>)
+        .map(|file| Arc::new(Stream(Some(Arc::new(file)))) as Arc<dyn Sink>)
         .map_err(|error| format!("--audit-log-path: {}: {error}", path.display()))
 }

@@ -130,5 +130,5 @@ macro_rules! delivery {
     };
 }
 
-delivery!(LogDelivery, "log", "blocking", 1, "0s", "false", 0.0, 0);
+delivery!(LogDelivery, "log", "batch", 1, "0s", "false", 0.0, 0);
 delivery!(WebhookDelivery, "webhook", "batch", 400, "30s", "true", 10.0, 15);

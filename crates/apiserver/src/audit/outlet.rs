@@ -20,7 +20,15 @@ use super::options::{Delivery, Mode};
 #[async_trait]
 pub trait Sink: Send + Sync {
     async fn write(&self, events: Vec<Bytes>) -> Result<(), String>;
+
+    /// Whether nobody can tell there which events came together.
+    fn is_stream(&self) -> bool {
+        false
+    }
 }
+
+/// So many bytes of what waits go into a stream at once, whatever the size of batches.
+const GATHERED: usize = 64 * 1024;
 
 /// How events are written there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,7 +161,8 @@ impl Writer {
                     }
                     self.size += event.len();
                     self.sent.push(event);
-                    if self.sent.len() >= self.delivery.batch {
+                    let gathers = self.sink.is_stream() && !waiting.is_empty() && self.size < GATHERED;
+                    if self.sent.len() >= self.delivery.batch && !gathers {
                         self.send().await;
                     }
                 }
@@ -203,21 +212,25 @@ async fn sleep_until(until: Option<Instant>) {
     }
 }
 
+/// A file, or the standard output. Either may hang, so it is written on a thread that serves no requests.
+pub struct Stream(pub Option<Arc<LogFile>>);
+
 #[async_trait]
-impl Sink for LogFile {
+impl Sink for Stream {
     async fn write(&self, events: Vec<Bytes>) -> Result<(), String> {
-        LogFile::write(self, &events.concat()).map_err(|error| error.to_string())
+        let file = self.0.clone();
+        let written = tokio::task::spawn_blocking(move || {
+            let Some(file) = file else {
+                let mut out = std::io::stdout().lock();
+                return out.write_all(&events.concat()).and_then(|()| out.flush());
+            };
+            file.write(&events.concat())
+        });
+        written.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
-}
 
-/// The standard output.
-pub struct Output;
-
-#[async_trait]
-impl Sink for Output {
-    async fn write(&self, events: Vec<Bytes>) -> Result<(), String> {
-        let mut out = std::io::stdout().lock();
-        out.write_all(&events.concat()).and_then(|()| out.flush()).map_err(|error| error.to_string())
+    fn is_stream(&self) -> bool {
+        true
     }
 }
 

@@ -89,6 +89,11 @@ impl Trail {
         })
     }
 
+    /// Whether what was sent is kept.
+    pub fn wants_request(&self) -> bool {
+        self.keep.level >= Level::Request
+    }
+
     /// Whether the answer itself is kept.
     pub fn wants_response(&self) -> bool {
         self.keep.level == Level::RequestResponse
@@ -121,7 +126,7 @@ impl Trail {
             fill(&mut object.uid, &meta.uid);
             fill(&mut object.resource_version, &meta.resource_version);
         }
-        if self.keep.level >= Level::Request && found.request.is_none() {
+        if self.wants_request() && found.request.is_none() {
             found.request = self.raw(value());
         }
     }

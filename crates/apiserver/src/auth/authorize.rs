@@ -79,6 +79,8 @@ struct ConfiguredWebhook {
     authorized_ttl: Option<String>,
     #[serde(rename = "unauthorizedTTL")]
     unauthorized_ttl: Option<String>,
+    cache_authorized_requests: Option<bool>,
+    cache_unauthorized_requests: Option<bool>,
     timeout: String,
     subject_access_review_version: String,
     #[serde(default)]
@@ -300,6 +302,9 @@ impl Parts {
         let limit = time("timeout", &configured.timeout);
         let allowed = time("authorizedTTL", configured.authorized_ttl.as_deref().unwrap_or("5m"));
         let refused = time("unauthorizedTTL", configured.unauthorized_ttl.as_deref().unwrap_or("30s"));
+        let kept = |time, is_kept: Option<bool>| if is_kept == Some(false) { Duration::ZERO } else { time };
+        let (allowed, refused) =
+            (kept(allowed, configured.cache_authorized_requests), kept(refused, configured.cache_unauthorized_requests));
         if limit > LONGEST_TIMEOUT {
             errors.invalid(&path.child("timeout"), &configured.timeout, "must be > 0s and <= 30s");
         }

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::entry::Entry;
+use super::entry::{Entry, FieldNames};
 use super::wakes::Wakes;
 use crate::table::Resource;
 use crate::transport::negotiate::{Media, Shape};
@@ -124,8 +125,6 @@ struct State {
     framed: u64,
     /// All changes after this revision are in the log.
     floor: i64,
-    /// Revision of the last change.
-    changed: i64,
     /// Of all entries together.
     bytes: usize,
     broken: Vec<Broken>,
@@ -160,8 +159,10 @@ pub struct Collection {
     pub row: RowRef,
     /// `/registry/pods/`.
     pub prefix: String,
-    pub field_names: Vec<&'static str>,
+    pub field_names: FieldNames,
     state: RwLock<State>,
+    /// Revision of the last change. Beside the state, and written under its lock: every request asks for some.
+    changed: AtomicI64,
     wakes: Wakes,
 }
 
@@ -169,17 +170,17 @@ impl Collection {
     pub fn new(row: RowRef) -> Self {
         Self {
             prefix: format!("/registry/{}/", row.info().storage_prefix),
-            field_names: row.selectable_names(),
+            field_names: row.selectable_names().into(),
             row,
             state: RwLock::default(),
+            changed: AtomicI64::new(0),
             wakes: Wakes::default(),
         }
     }
 
     /// Indexes what the store holds under `key` (below the prefix).
     pub fn entry(&self, key: &str, revision: i64, value: Bytes) -> Result<Entry, kinds::DecodeError> {
-        let fields_of = if self.field_names.is_empty() { None } else { Some(&*self.row) };
-        Entry::parse(key, revision, value, fields_of)
+        Entry::parse(key, revision, value, &*self.row, &self.field_names)
     }
 
     /// Replaces everything by what the store held at `revision`; running watches find their position gone.
@@ -195,7 +196,7 @@ impl Collection {
         state.first += state.log.len() as u64 + 1;
         state.log.clear();
         state.floor = revision;
-        state.changed = entries.iter().map(|e| e.revision).max().unwrap_or(0).max(state.changed);
+        self.changed.fetch_max(entries.iter().map(|e| e.revision).max().unwrap_or(0), Ordering::Release);
         state.broken = broken;
         state.bytes = entries.iter().map(|entry| entry.value.len()).sum();
         state.entries = entries.into_iter().map(|entry| ByKey(Arc::new(entry))).collect();
@@ -211,6 +212,7 @@ impl Collection {
             state.apply(change, now);
         }
         let events: Vec<Arc<Event>> = state.log.range(held..).cloned().collect();
+        events.last().inspect(|last| self.changed.store(last.revision(), Ordering::Release));
         state.drop_frames(FRAMED);
         let is_due = before / CATCH_UP_EVERY != state.end() / CATCH_UP_EVERY;
         state.trim(now);
@@ -248,7 +250,7 @@ impl Collection {
 
     /// Revision of the last change, for caches built on this one.
     pub fn changed(&self) -> i64 {
-        self.state.read().changed
+        self.changed.load(Ordering::Acquire)
     }
 
     /// A snapshot and the position in the log that follows it, taken together.
@@ -322,7 +324,6 @@ impl State {
             Change::Broken(one) => return self.broken.push(one),
         };
         self.bytes -= before.as_ref().map_or(0, |before| before.value.len());
-        self.changed = entry.revision;
         self.log.push_back(Arc::new(Event { kind, entry, before, frames: Mutex::default(), at }));
     }
 

@@ -1,11 +1,17 @@
 //! One stored object as the cache keeps it: its bytes at rest with what reads need to select and serve them without decoding.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use codec::Cursor;
+use kinds::apply::Owners;
 use kinds::{DecodeError, Row};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+
+use super::texts::Texts;
+
+/// The fields of a resource that selectors may name, beside name and namespace.
+pub type FieldNames = Arc<[&'static str]>;
 
 /// The bytes are shared with the store. `resourceVersion`, which is not at rest, is spliced in when they are sent.
 #[derive(Debug)]
@@ -16,9 +22,10 @@ pub struct Entry {
     pub value: Bytes,
     /// Where metadata's object begins in `value`, and where it ends.
     metadata: (u32, u32),
-    pub labels: BTreeMap<String, String>,
-    /// Selectable fields beside name and namespace.
-    pub fields: Vec<(&'static str, String)>,
+    /// `None`: it is bare.
+    names: Option<FieldNames>,
+    /// The values of these fields, then key and value of each label, in the order of the keys.
+    texts: Texts,
 }
 
 /// What the storage gives for an object that it cannot read; the cause follows.
@@ -28,69 +35,112 @@ pub fn unreadable(cause: &str) -> Bytes {
     [UNREADABLE, cause.as_bytes()].concat().into()
 }
 
-#[derive(Deserialize)]
-struct Outer<'a> {
-    #[serde(borrow)]
-    metadata: &'a RawValue,
+type Label<'j> = [Cow<'j, str>; 2];
+
+/// Where the metadata of an object is; `each` passes its fields. What lies behind it is only looked at for `is_whole`.
+fn metadata<'j>(
+    value: &'j [u8],
+    is_whole: bool,
+    mut each: impl FnMut(&mut Cursor<'j>, Cow<'j, str>) -> Option<()>,
+) -> Result<(u32, u32), DecodeError> {
+    if let Some(cause) = value.strip_prefix(UNREADABLE) {
+        return Err(DecodeError(String::from_utf8_lossy(cause).into_owned()));
+    }
+    let mut span = None;
+    let is_passed = Cursor::of(value).and_then(|mut from| {
+        from.fields(|from, name| {
+            if name != "metadata" {
+                return from.skip();
+            }
+            from.peek()?;
+            let start = from.place();
+            from.fields(&mut each)?;
+            span = Some((u32::try_from(start).ok()?, u32::try_from(from.place()).ok()?));
+            is_whole.then_some(())
+        })?;
+        from.end()
+    });
+    span.filter(|_| is_passed.is_some() || !is_whole).ok_or_else(|| DecodeError::of_text(value))
 }
 
-#[derive(Deserialize)]
-struct Labels {
-    #[serde(default)]
-    labels: Option<BTreeMap<String, String>>,
+fn read_labels<'j>(from: &mut Cursor<'j>, labels: &mut Vec<Label<'j>>) -> Option<()> {
+    if !from.null() {
+        from.fields(|from, key| from.text().map(|value| labels.push([key, value])))?;
+    }
+    labels.sort_by(|a, b| a[0].cmp(&b[0]));
+    Some(())
 }
 
 impl Entry {
     /// Just what sending the object needs: no labels nor fields to select by.
     pub fn bare(key: &str, revision: i64, value: Bytes) -> Result<Self, DecodeError> {
-        if let Some(cause) = value.strip_prefix(UNREADABLE) {
-            return Err(DecodeError(String::from_utf8_lossy(cause).into_owned()));
-        }
-        let outer: Outer<'_> = serde_json::from_slice(&value).map_err(|error| DecodeError(error.to_string()))?;
-        let raw = outer.metadata.get();
-        let start = raw.as_ptr() as usize - value.as_ptr() as usize;
-        if !raw.starts_with('{') {
-            return Err(DecodeError("metadata is not an object".into()));
-        }
-        let span = (u32::try_from(start), u32::try_from(start + raw.len()));
-        let (Ok(start), Ok(end)) = span else { return Err(DecodeError("the object is too large".into())) };
-        Ok(Self { key: key.into(), revision, metadata: (start, end), labels: BTreeMap::new(), fields: Vec::new(), value })
+        let metadata = metadata(&value, true, |from, _| from.skip())?;
+        Ok(Self { key: key.into(), revision, value, metadata, names: None, texts: Texts::default() })
+    }
+
+    /// The same, of what this server has just encoded: that need not be checked.
+    pub fn written(key: &str, revision: i64, value: Bytes) -> Result<Self, DecodeError> {
+        let metadata = metadata(&value, false, |from, _| from.skip())?;
+        Ok(Self { key: key.into(), revision, value, metadata, names: None, texts: Texts::default() })
     }
 
     /// The same without what selectors need.
     pub fn to_bare(&self) -> Self {
-        let (key, value) = (self.key.clone(), self.value.clone());
-        Self { key, revision: self.revision, value, metadata: self.metadata, labels: BTreeMap::new(), fields: Vec::new() }
+        Self { key: self.key.clone(), value: self.value.clone(), names: None, texts: Texts::default(), ..*self }
     }
 
-    /// Indexes an object's bytes. `fields_of` is asked for selectable fields where it has any.
-    pub fn parse(key: &str, revision: i64, value: Bytes, fields_of: Option<&dyn Row>) -> Result<Self, DecodeError> {
-        let mut entry = Self::bare(key, revision, value)?;
-        let metadata = &entry.value[entry.metadata.0 as usize..entry.metadata.1 as usize];
-        let labels: Labels = serde_json::from_slice(metadata).map_err(|error| DecodeError(error.to_string()))?;
-        entry.labels = labels.labels.unwrap_or_default();
-        if let Some(row) = fields_of {
-            entry.fields = row.selectable_names().into_iter().zip(row.selectable_fields(&entry.value)?).collect();
-        }
-        Ok(entry)
+    /// Indexes an object's bytes. `names` are those of the row's selectable fields.
+    pub fn parse(key: &str, revision: i64, value: Bytes, row: &dyn Row, names: &FieldNames) -> Result<Self, DecodeError> {
+        let mut labels = Vec::new();
+        // Who looks for the fields goes through all of it anyway.
+        let metadata =
+            metadata(&value, names.is_empty(), |from, name| if name == "labels" { read_labels(from, &mut labels) } else { from.skip() })?;
+        let fields = if names.is_empty() { Vec::new() } else { row.selectable_fields(&value)? };
+        let texts = Texts::of(fields.iter().map(String::as_str).chain(labels.iter().flatten().map(Cow::as_ref)));
+        drop(labels);
+        Ok(Self { key: key.into(), revision, value, metadata, names: Some(names.clone()), texts })
     }
 
-    /// The same object in other words: in another version.
-    pub fn with_value(&self, value: Bytes) -> Result<Self, DecodeError> {
-        let bare = Self::bare(&self.key, self.revision, value)?;
-        Ok(Self { labels: self.labels.clone(), fields: self.fields.clone(), ..bare })
+    /// The list of who owns which fields.
+    pub fn owners(&self) -> Option<Owners> {
+        let mut owners = None;
+        // It ends at the list.
+        Cursor::of(&self.value[self.metadata.0 as usize..self.metadata.1 as usize])?.fields(|from, name| {
+            if name != "managedFields" {
+                return from.skip();
+            }
+            owners = from.literal().filter(|list| !matches!(*list, "null" | "[]")).map(Owners::of_text);
+            None
+        });
+        owners
     }
 
     /// The same object at another revision: what a delete event carries.
     pub fn at(&self, revision: i64) -> Self {
-        Self {
-            key: self.key.clone(),
-            revision,
-            value: self.value.clone(),
-            metadata: self.metadata,
-            labels: self.labels.clone(),
-            fields: self.fields.clone(),
+        Self { revision, names: self.names.clone(), texts: self.texts.clone(), ..self.to_bare() }
+    }
+
+    fn field_names(&self) -> &[&'static str] {
+        self.names.as_deref().unwrap_or_default()
+    }
+
+    /// Keys with their values.
+    pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        (self.field_names().len()..self.texts.len()).step_by(2).map(|at| (self.texts.get(at), self.texts.get(at + 1)))
+    }
+
+    pub fn label(&self, key: &str) -> Option<&str> {
+        let first = self.field_names().len();
+        let (mut from, mut to) = (0, (self.texts.len() - first) / 2);
+        while from < to {
+            let middle = from.midpoint(to);
+            match self.texts.get(first + 2 * middle).cmp(key) {
+                std::cmp::Ordering::Less => from = middle + 1,
+                std::cmp::Ordering::Greater => to = middle,
+                std::cmp::Ordering::Equal => return Some(self.texts.get(first + 2 * middle + 1)),
+            }
         }
+        None
     }
 
     pub fn namespace(&self) -> Option<&str> {
@@ -106,7 +156,7 @@ impl Entry {
         match name {
             "metadata.name" => Some(self.name()),
             "metadata.namespace" => Some(self.namespace().unwrap_or_default()),
-            _ => self.fields.iter().find(|(field, _)| *field == name).map(|(_, value)| value.as_str()),
+            _ => self.field_names().iter().position(|field| *field == name).map(|at| self.texts.get(at)),
         }
     }
 
@@ -126,7 +176,8 @@ impl Entry {
     /// `{"resourceVersion":"5",...}`.
     pub fn write_metadata(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"resourceVersion\":\"");
-        out.extend_from_slice(self.revision.to_string().as_bytes());
+        // A number always fits into a list that grows.
+        _ = serde_json::to_writer(&mut *out, &self.revision);
         out.push(b'"');
         let rest = &self.value[self.metadata.0 as usize + 1..self.metadata.1 as usize];
         if rest.iter().find(|b| !b.is_ascii_whitespace()) != Some(&b'}') {
@@ -146,8 +197,13 @@ impl Entry {
 mod tests {
     use super::*;
 
+    fn parse(key: &str, value: &'static [u8]) -> Result<Entry, DecodeError> {
+        let row = kinds::find("", "v1", "secrets").unwrap();
+        Entry::parse(key, 7, Bytes::from_static(value), row, &row.selectable_names().into())
+    }
+
     fn served(value: &'static str) -> String {
-        let entry = Entry::parse("default/a", 7, Bytes::from_static(value.as_bytes()), None).unwrap();
+        let entry = parse("default/a", value.as_bytes()).unwrap();
         String::from_utf8(entry.json().to_vec()).unwrap()
     }
 
@@ -162,9 +218,27 @@ mod tests {
 
     #[test]
     fn keys_name_the_object() {
-        let entry = Entry::parse("ns/n", 1, Bytes::from_static(br#"{"metadata":{}}"#), None).unwrap();
+        let entry = parse("ns/n", br#"{"metadata":{}}"#).unwrap();
         assert_eq!((entry.namespace(), entry.name(), entry.field("metadata.namespace")), (Some("ns"), "n", Some("ns")));
-        assert!(Entry::parse("n", 1, Bytes::from_static(br#"{"metadata":[]}"#), None).is_err());
-        assert!(Entry::parse("n", 1, Bytes::from_static(b"k8s\0"), None).is_err());
+        assert!(parse("n", br#"{"metadata":[]}"#).is_err());
+        assert!(parse("n", b"k8s\0").is_err());
+    }
+
+    #[test]
+    fn labels_fields_and_owners_are_found() {
+        let value =
+            br#"{"type":"t","metadata":{"labels":{"c":"3","a":"\u0031","b":""},"managedFields":[{"manager":"m"}],"name":"n"},"data":{}}"#;
+        let entry = parse("ns/n", value).unwrap();
+        assert_eq!(entry.labels().collect::<Vec<_>>(), [("a", "1"), ("b", ""), ("c", "3")]);
+        assert_eq!(["a", "b", "c", "t", ""].map(|key| entry.label(key)), [Some("1"), Some(""), Some("3"), None, None]);
+        assert_eq!((entry.field("type"), entry.owners().unwrap().as_str()), (Some("t"), r#"[{"manager":"m"}]"#));
+        assert_eq!((entry.to_bare().field("type"), entry.to_bare().label("a")), (None, None));
+    }
+
+    #[test]
+    fn an_object_that_is_cut_off_is_none() {
+        let value = br#"{"metadata":{"name":"n"},"data":{"#;
+        assert!(parse("n", value).unwrap_err().0.contains("EOF while parsing"));
+        assert!(Entry::bare("n", 1, Bytes::from_static(value)).is_err());
     }
 }

@@ -4,6 +4,7 @@ mod collection;
 mod entry;
 mod objects;
 mod source;
+mod texts;
 mod wakes;
 
 use std::sync::Arc;

@@ -32,7 +32,7 @@ pub struct Objects {
 }
 
 impl Objects {
-    fn collection<K: Kind>(&self) -> Option<&Arc<Collection>> {
+    pub(crate) fn collection<K: Kind>(&self) -> Option<&Arc<Collection>> {
         let info = K::INFO;
         self.table.find(info.group, info.version, info.resource)?.collection.as_ref()
     }
@@ -74,7 +74,8 @@ impl Objects {
 
     /// As `get`, but its labels alone: nothing is decoded for them.
     pub fn labels<K: Kind>(&self, namespace: Option<&str>, name: &str) -> Option<BTreeMap<String, String>> {
-        Some(self.collection::<K>()?.get(&key(namespace, name))?.labels.clone())
+        let entry = self.collection::<K>()?.get(&key(namespace, name))?;
+        Some(entry.labels().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
     /// All objects of a namespace, or of all; from the cache.
@@ -124,5 +125,5 @@ impl Objects {
 }
 
 fn key(namespace: Option<&str>, name: &str) -> String {
-    namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"))
+    namespace.map_or_else(|| name.to_owned(), |namespace| [namespace, "/", name].concat())
 }

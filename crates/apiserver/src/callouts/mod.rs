@@ -39,6 +39,11 @@ pub enum Place {
         host: String,
         port: u16,
     },
+    /// The same, in the network of the cluster.
+    Inside {
+        host: String,
+        port: u16,
+    },
     Service {
         namespace: String,
         name: String,
@@ -78,14 +83,14 @@ impl Place {
     /// What the server calls itself in its certificate.
     fn server_name(&self) -> String {
         match self {
-            Self::Host { host, .. } => host.trim_matches(['[', ']']).to_owned(),
+            Self::Host { host, .. } | Self::Inside { host, .. } => host.trim_matches(['[', ']']).to_owned(),
             Self::Service { namespace, name, .. } => format!("{name}.{namespace}.svc"),
         }
     }
 
     pub fn authority(&self) -> String {
         match self {
-            Self::Host { host, port } => format!("{host}:{port}"),
+            Self::Host { host, port } | Self::Inside { host, port } => format!("{host}:{port}"),
             Self::Service { port, .. } => format!("{}:{port}", self.server_name()),
         }
     }

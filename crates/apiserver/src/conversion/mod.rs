@@ -1,7 +1,7 @@
 //! Conversion webhooks: versions of custom resources that only their author can turn into each other
 //! (apiextensions-apiserver/pkg/apiserver/conversion).
 
-mod review;
+pub mod review;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

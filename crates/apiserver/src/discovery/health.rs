@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use http::{HeaderValue, Response};
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -34,6 +35,8 @@ pub struct Health {
     pub bootstrapped: AtomicBool,
     /// In the order of the cache.
     stores: Vec<StoreHealth>,
+    /// How KMS plugins did when `/readyz` was asked last, if there are any.
+    plugins: Mutex<Option<bool>>,
     pub is_stopping: AtomicBool,
     counts: Family<Counted, Counter>,
 }
@@ -90,6 +93,7 @@ impl Health {
             store.is_silent.store(!matches!(answer, Ok(Ok(_))), Ordering::Release);
         });
         join_all(asked).await;
+        *self.plugins.lock() = cache.sources().next().and_then(|source| source.storage.are_plugins_well());
     }
 
     fn checks(&self, root: &str) -> Vec<(&str, bool)> {
@@ -103,6 +107,7 @@ impl Health {
             }
         }
         if root == "/readyz" {
+            checks.extend(self.plugins.lock().map(|are_well| ("kms-providers", are_well)));
             checks.push(("informer-sync", self.cache_synced.load(Ordering::Acquire)));
         }
         checks.push(("poststarthook/start-system-namespaces-controller", booted));

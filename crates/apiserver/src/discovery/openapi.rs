@@ -1,6 +1,7 @@
 //! `/openapi/v2` and `/openapi/v3`: made when first asked for, kept compressed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::StatusError;
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use http::{Request, Response};
 use kinds::Row;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 
 use crate::aggregation::{Description, Merged};
 use crate::table::Table;
@@ -32,10 +34,18 @@ struct Packed {
     etag: HeaderValue,
 }
 
+/// What other servers say of themselves changes without a word, and they may not have answered.
+const OTHERS_KEPT: Duration = Duration::from_secs(60);
+
+struct Kept {
+    document: Arc<Packed>,
+    until: Option<Instant>,
+}
+
 pub struct OpenApi {
     table: Arc<Table>,
     merged: Arc<Merged>,
-    made: Mutex<HashMap<(String, Form), Arc<Packed>>>,
+    made: Mutex<HashMap<(String, Form), Kept>>,
 }
 
 impl OpenApi {
@@ -68,16 +78,18 @@ impl OpenApi {
 
     async fn document(self: &Arc<Self>, path: String, form: Form) -> Result<Option<Arc<Packed>>, StatusError> {
         let key = (path, form);
-        if let Some(found) = self.made.lock().get(&key) {
-            return Ok(Some(found.clone()));
+        if let Some(found) = self.made.lock().get(&key).filter(|kept| kept.until.is_none_or(|until| base::clock::monotonic() < until)) {
+            return Ok(Some(found.document.clone()));
         }
+        let has_others = key.0 == "/openapi/v2" && !self.merged.is_empty();
+        let until = has_others.then(|| base::clock::monotonic() + OTHERS_KEPT);
         // Seconds of work in an unoptimised build: not on a thread that serves others.
-        let others = if key.0 == "/openapi/v2" { self.merged.described().await } else { Vec::new() };
+        let others = if has_others { self.merged.described().await } else { Vec::new() };
         let this = self.clone();
         let made = tokio::task::spawn_blocking(move || {
             let Some(bytes) = make(&this.table, &this.merged, &key.0, form, &others) else { return Ok(None) };
             let packed = Arc::new(pack(&bytes)?);
-            this.made.lock().insert(key, packed.clone());
+            this.made.lock().insert(key, Kept { document: packed.clone(), until });
             Ok(Some(packed))
         });
         made.await.map_err(StatusError::internal)?

@@ -122,7 +122,7 @@ pub async fn repair(kv: &Arc<dyn Kv>, objects: &Objects) -> Result<(), KvError> 
 
 /// The claims that there are: key, owner, revision. What others than this allocator hold is theirs.
 async fn held(kv: &Arc<dyn Kv>, objects: &Objects) -> Result<BTreeMap<String, (String, i64)>, KvError> {
-    let ours = objects.entries::<IPAddress>(None, |entry| entry.labels.get(MANAGED_BY.0).is_some_and(|by| by == MANAGED_BY.1));
+    let ours = objects.entries::<IPAddress>(None, |entry| entry.label(MANAGED_BY.0) == Some(MANAGED_BY.1));
     let mut held = BTreeMap::new();
     for entry in ours {
         let Some(parent) = objects.decode_entry::<IPAddress>(&entry).map(|address| address.spec.parent_ref) else { continue };

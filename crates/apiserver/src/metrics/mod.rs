@@ -194,6 +194,10 @@ impl Metrics {
         Counted::new(self.inflight[usize::from(!matches!(verb, "get" | "list"))].clone())
     }
 
+    pub fn are_writes_under_way(&self) -> bool {
+        self.inflight[1].get() > 0
+    }
+
     /// The same for watches and streams.
     pub fn count_long(&self, labels: &Labels) -> Counted {
         Counted::new(self.long_running.get_or_create_owned(labels))

@@ -29,6 +29,12 @@ pub struct ConnectionOptions {
     /// The part of requests after which an HTTP/2 client is asked to connect anew, so that a load balancer can send it elsewhere: 0 to 0.02.
     #[arg(long, default_value_t = 0.0)]
     pub goaway_chance: f64,
+    /// The most that exec, attach, port-forward and upgraded proxy requests carry a second, each in each direction; 0: no limit.
+    #[arg(long, default_value_t = 0)]
+    pub max_connection_bytes_per_sec: u64,
+    /// Whether a redirect of an aggregated API server is answered with 502.
+    #[arg(long, num_args = 0..=1, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub aggregator_reject_forwarding_redirect: bool,
     /// Whether other processes may listen on the same address and port.
     #[arg(long, num_args = 0..=1, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set)]
     pub permit_port_sharing: bool,

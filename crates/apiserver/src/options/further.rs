@@ -20,6 +20,7 @@ pub const IGNORED: Flags = &[
     ("disabled-metrics", &[], "all metrics are served"),
     ("emulation-forward-compatible", &["false"], "only one version can be emulated"),
     ("enable-aggregator-routing", &[], "other API servers are always reached by the addresses of their pods"),
+    ("enable-logs-handler", &["false"], "the files of the machine are not served"),
     ("etcd-count-metric-poll-period", &[], "nothing has to be counted in the store"),
     ("etcd-db-metric-poll-interval", &[], "the store has metrics of its own"),
     ("etcd-healthcheck-timeout", &[], "the connection to the store is followed all the time"),
@@ -28,6 +29,8 @@ pub const IGNORED: Flags = &[
     ("lease-reuse-duration-seconds", &["60"], "events share a lease for 60 s"),
     ("livez-grace-period", &[], "the server listens when it is live"),
     ("log-flush-frequency", &[], "the log is written at once"),
+    ("log-json-info-buffer-size", &[], "the log is written at once"),
+    ("log-json-split-stream", &["false"], "the log is one stream"),
     ("log-text-info-buffer-size", &[], "the log is written at once"),
     ("log-text-split-stream", &["false"], "the log is one stream"),
     ("min-compatibility-version", &[], "only one version can be emulated"),
@@ -50,11 +53,7 @@ pub const IGNORED: Flags = &[
 /// Name, the values that may be given, and why others stop the start.
 pub const REFUSED: Flags = &[
     ("admission-control", &[], "use --enable-admission-plugins and --disable-admission-plugins"),
-    ("aggregator-reject-forwarding-redirect", &["true"], "redirects of other API servers are never passed on"),
     ("emulated-version", &["1.36", "kube=1.36"], "only v1.36 is there"),
-    ("enable-garbage-collector", &["true"], "deletions rely on it"),
-    ("enable-logs-handler", &["false"], "there is no /logs"),
-    ("max-connection-bytes-per-sec", &["0"], "connections cannot be slowed down"),
     ("storage-backend", &["", "etcd3"], "allowed values: etcd3"),
 ];
 

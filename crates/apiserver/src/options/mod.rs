@@ -81,6 +81,9 @@ pub struct Options {
     pub service_node_port_range: String,
     #[arg(long, default_value = "1h0m0s", value_parser = base::duration::parse)]
     pub event_ttl: std::time::Duration,
+    /// `false` where kube-controller-manager collects no garbage: deletions get no finalizers that only its collector takes away.
+    #[arg(long, num_args = 0..=1, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub enable_garbage_collector: bool,
     /// Whether requests are queued by FlowSchemas and PriorityLevelConfigurations.
     #[arg(long, num_args = 0..=1, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
     pub enable_priority_and_fairness: bool,

@@ -92,9 +92,14 @@ struct TypeMeta {
 pub fn object(call: &mut Call, bytes: &Bytes) -> Result<Box<dyn Object>, StatusError> {
     let validation = Validation::of(call)?;
     let sent = sent(call, bytes)?;
-    check_type(&sent.json, &call.resource.api_version, call.info().kind)?;
-    let json = checked(call, sent, validation)?;
-    let object = call.resource.row.decode(&json).map_err(|error| unfit(call, &error.to_string()))?;
+    let object = match sent.warnings.is_empty().then(|| call.resource.row.decode_flawless(&sent.json)).flatten() {
+        Some(object) => object,
+        None => {
+            check_type(&sent.json, &call.resource.api_version, call.info().kind)?;
+            let json = checked(call, sent, validation)?;
+            call.resource.row.decode(&json).map_err(|error| unfit(call, &error.to_string()))?
+        }
+    };
     call.record.sent(Some(object.meta()), || {
         // With defaults, as upstream decodes it.
         let (row, mut object) = (&call.resource.row, object.clone_object());
@@ -107,17 +112,26 @@ pub fn object(call: &mut Call, bytes: &Bytes) -> Result<Box<dyn Object>, StatusE
 }
 
 /// The object without what upstream would not write, as stored ones are: to be compared with them.
-pub fn normal(call: &Call, object: &dyn Object) -> Result<Box<dyn Object>, StatusError> {
+pub fn normal(call: &Call, mut object: Box<dyn Object>) -> Result<Box<dyn Object>, StatusError> {
+    if kinds::written::settle(object.as_mut(), call.resource.row.schema()) {
+        return Ok(object);
+    }
     let mut value = object.to_value();
     kinds::omit::empties(&mut value, call.resource.row.schema());
     call.resource.row.from_value(&value).map_err(StatusError::internal)
 }
 
 /// The body of a subresource with a kind of its own.
-pub fn typed<T: Codec>(call: &Call, bytes: &Bytes, api_version: &str, kind: &str) -> Result<T, StatusError> {
+pub fn typed<T: Codec + Default>(call: &Call, bytes: &Bytes, api_version: &str, kind: &str) -> Result<T, StatusError> {
     let mut json = json(call, bytes)?;
-    check_type(&json, api_version, kind)?;
+    let flawless = kinds::check::flawless(&json);
+    if flawless.is_none() {
+        check_type(&json, api_version, kind)?;
+    }
     call.record.sent(None, || serde_json::from_slice(&json).unwrap_or_default());
+    if let Some(body) = flawless {
+        return Ok(body);
+    }
     let unfit = |why: &str| StatusError::bad_request(refusal(version_of(api_version), kind, why));
     if let Some(schema) = Schema::of_kind(api_version, kind) {
         let found = kinds::check::check(&json, schema);

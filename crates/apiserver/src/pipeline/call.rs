@@ -78,8 +78,8 @@ impl Call {
     pub fn key(&self, name: &str) -> String {
         let prefix = self.resource.collection.as_ref().map_or("", |c| c.prefix.as_str());
         match self.namespace() {
-            Some(namespace) => format!("{prefix}{namespace}/{name}"),
-            None => format!("{prefix}{name}"),
+            Some(namespace) => [prefix, namespace, "/", name].concat(),
+            None => [prefix, name].concat(),
         }
     }
 

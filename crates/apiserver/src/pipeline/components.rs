@@ -54,7 +54,8 @@ async fn entry(call: &Call, name: &str) -> Result<Option<Entry>, StatusError> {
         Err(error) => json!({"type": "Healthy", "status": "False", "message": error}),
     };
     let object = json!({"kind": "ComponentStatus", "apiVersion": "v1", "metadata": {"name": name}, "conditions": [condition]});
-    Entry::parse(name, 0, object.to_string().into(), Some(&*call.resource.row)).map(Some).map_err(StatusError::internal)
+    let row = &*call.resource.row;
+    Entry::parse(name, 0, object.to_string().into(), row, &row.selectable_names().into()).map(Some).map_err(StatusError::internal)
 }
 
 async fn ask(core: &Core, port: u16) -> Result<String, String> {

@@ -25,7 +25,7 @@ pub async fn to_stored(callouts: &Callouts, resource: &Resource, mut value: Valu
     let Some(collection) = resource.collection.as_ref().filter(|_| resource.is_converted()) else { return Ok(value) };
     let owner = stored_version(resource);
     if let Some(converter) = &resource.converter {
-        let converted = converter.convert(callouts, &owner, vec![value]).await?;
+        let converted = Box::pin(converter.convert(callouts, &owner, vec![value])).await?;
         value = converted.into_iter().next().unwrap_or_default();
     }
     let stored = resource.row.to_stored(value);
@@ -67,13 +67,14 @@ pub async fn ready(callouts: &Callouts, resource: &Resource, mut entries: Vec<Ar
     let objects = others.iter().map(|index| serde_json::from_slice(&entries[*index].json()));
     let objects: Vec<Value> = objects.collect::<Result<_, _>>().map_err(StatusError::internal)?;
     let converted = converter.convert(callouts, &resource.api_version, objects).await?;
+    let names = resource.row.selectable_names().into();
     for (index, mut object) in others.into_iter().zip(converted) {
         if let Some(meta) = object["metadata"].as_object_mut() {
             meta.remove("resourceVersion");
         }
         let bytes = serde_json::to_vec(&object).map_err(StatusError::internal)?;
-        let changed = entries[index].with_value(bytes.into()).map_err(StatusError::internal)?;
-        entries[index] = Arc::new(changed);
+        let changed = Entry::parse(&entries[index].key, entries[index].revision, bytes.into(), &*resource.row, &names);
+        entries[index] = Arc::new(changed.map_err(StatusError::internal)?);
     }
     Ok(entries)
 }
@@ -83,7 +84,8 @@ pub async fn ready_one(callouts: &Callouts, resource: &Resource, entry: Entry) -
     if resource.converter.is_none() {
         return Ok(entry);
     }
-    let found = ready(callouts, resource, vec![Arc::new(entry)]).await?.pop();
+    // Boxed: what waits for a webhook is large, and nearly every request passes here.
+    let found = Box::pin(ready(callouts, resource, vec![Arc::new(entry)])).await?.pop();
     found.and_then(Arc::into_inner).ok_or_else(|| StatusError::internal("a converted object was lost"))
 }
 

@@ -1,7 +1,5 @@
 //! POST: a new object.
 
-use std::sync::Arc;
-
 use api::StatusError;
 use api::meta::v1::ObjectMeta;
 use bytes::Bytes;
@@ -78,9 +76,7 @@ async fn store(call: &Call, mut object: Draft, dry_run: bool) -> Result<Option<E
     let name = object.meta().name.clone().unwrap_or_default();
     init_meta(object.meta_mut(), call.info().has_generation);
     let passed = stages::check(call, Step::new(Operation::Create, &name, dry_run), &mut object, None).await?;
-    let mut value = write::finish(call, object.object());
-    kinds::apply::put_owners(&mut value, object.owners().map(Arc::as_ref));
-    let value = write::encode(call, value).await?;
+    let value = write::encode(call, object.object(), object.owners()).await?;
     let taken = || StatusError::already_exists(call.info().group, call.info().resource, &name);
     if dry_run {
         return match get::stored(call, &name).await? {
@@ -143,7 +139,7 @@ fn wipe_meta(meta: &mut ObjectMeta) {
 /// What a new object gets from the server (upstream: rest.BeforeCreate and FillObjectMetaSystemFields).
 fn init_meta(meta: &mut ObjectMeta, has_generation: bool) {
     wipe_meta(meta);
-    meta.uid = Some(uuid::Uuid::new_v4().to_string());
+    meta.uid = Some(uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string());
     meta.creation_timestamp = Some(write::now());
     meta.generation = has_generation.then_some(1);
 }

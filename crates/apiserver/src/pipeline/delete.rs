@@ -151,8 +151,9 @@ pub async fn delete_one(call: &Call, name: &str, options: &DeleteOptions, dry_ru
         match plan(call, object.object(), options)? {
             Plan::Wait => return Ok(Deleted::Marked(entry)),
             _ if dry_run => return Ok(Deleted::Gone(entry, uid)),
-            Plan::Mark(marked) => {
-                let value = write::encode(call, write::finish(call, marked.as_ref())).await?;
+            Plan::Mark(mut marked) => {
+                let owners = kinds::apply::take_owners(marked.as_mut());
+                let value = write::encode(call, marked.as_ref(), owners.as_ref()).await?;
                 if let Put::Stored(entry) = write::put(call, name, value, entry.revision, &Claims::default()).await? {
                     return Ok(Deleted::Marked(entry));
                 }
@@ -212,7 +213,9 @@ fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Result<Pla
     if marked.meta().deletion_timestamp.is_none() {
         call.resource.row.prepare_delete(marked.as_mut(), &write::now());
     }
-    set_finalizers(call, marked.meta_mut(), options);
+    if call.core.options.enable_garbage_collector {
+        set_finalizers(call, marked.meta_mut(), options);
+    }
     let held = write::is_held(marked.as_ref());
     let grace = if call.info().graceful_delete { grace_s(object, options) } else { None };
     let meta = marked.meta_mut();

@@ -36,6 +36,14 @@ pub async fn list(call: &Call) -> Result<Response<Body>, StatusError> {
 /// The objects that the query asks for.
 pub async fn find(call: &Call) -> Result<Found, StatusError> {
     let selection = Selection::of(call)?;
+    let Some(early) = selection.before_conversion(&call.resource) else { return stored(call, &selection).await };
+    let Found { entries, meta } = stored(call, &early).await?;
+    let mut entries = convert::ready(&call.core.callouts, &call.resource, entries).await?;
+    entries.retain(|entry| selection.matches(entry));
+    Ok(Found { entries, meta: ListMeta { remaining: None, ..meta } })
+}
+
+async fn stored(call: &Call, selection: &Selection) -> Result<Found, StatusError> {
     let limit = match call.query.text("limit").map(str::parse::<i64>) {
         None => usize::MAX,
         Some(Ok(n)) if n > 0 => usize::try_from(n).unwrap_or(usize::MAX),
@@ -50,18 +58,26 @@ pub async fn find(call: &Call) -> Result<Found, StatusError> {
             return Err(StatusError::bad_request("specifying resource version is not allowed when using continue"));
         }
         let (revision, start) = Continue::decode(token)?;
-        return from_store(call, &selection, revision.max(0), &start, limit).await;
+        return from_store(call, selection, revision.max(0), &start, limit).await;
     }
     // Pages from a revision on are of just that one, as they always were (GetList in storage/etcd3/store.go).
     let is_exact = matching == Match::Exact || (matching == Match::Unset && limit != usize::MAX && version != Some(0));
     if let (true, Some(revision)) = (is_exact, version) {
-        return from_store(call, &selection, revision, &selection.prefix, limit).await;
+        return from_store(call, selection, revision, &selection.prefix, limit).await;
     }
     match version {
         None => call.source()?.reach_newest().await?,
         Some(revision) => call.source()?.reach(revision).await?,
     }
-    from_cache(call, &selection, limit)
+    let (core, began) = (&call.core, base::clock::monotonic());
+    let found = from_cache(call, selection, limit)?;
+    if call.verb == "list" && core.options.enable_priority_and_fairness && core.metrics.are_writes_under_way() {
+        let pause = core.pace.charge(&call.user.name, began.elapsed());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+    Ok(found)
 }
 
 fn from_cache(call: &Call, selection: &Selection, limit: usize) -> Result<Found, StatusError> {

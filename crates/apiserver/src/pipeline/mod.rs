@@ -4,7 +4,7 @@ mod audited;
 mod body;
 mod call;
 mod components;
-mod convert;
+pub(crate) mod convert;
 mod create;
 mod delete;
 mod encode;
@@ -84,6 +84,7 @@ pub struct Core {
     pub edge: Edge,
     pub started: jiff::Timestamp,
     pub fairness: Arc<Fairness>,
+    pub pace: fairness::Pace,
     pub discovery: crate::discovery::Discovery,
     pub health: crate::discovery::health::Health,
     pub kubelets: crate::proxying::Kubelets,
@@ -200,7 +201,7 @@ async fn serve(
     }
     let limit = time_limit(&call)?;
     let _count = core.metrics.count_inflight(verb);
-    let answered = tokio::time::timeout(limit, dispatch(&mut call, body).boxed()).await;
+    let answered = tokio::time::timeout(limit, dispatch(&mut call, body)).await;
     seen.is_ended = answered.is_err();
     let mut response = answered.map_err(|_| timed_out(verb))??;
     let deprecated = call.info().deprecated;
@@ -241,27 +242,27 @@ fn width(core: &Core, asked: &Attributes<'_>, query: &Query, most: usize) -> Wid
     resource.and_then(|resource| resource.collection.as_ref()).map_or(Width::ONE, |held| Width::of(asked, query, held, most))
 }
 
-/// A function per verb.
+/// A function per verb. Each is boxed by itself: together they would make every request as large as the largest.
 async fn dispatch(call: &mut Call, body: RequestBody) -> Result<Response<Body>, StatusError> {
     let bytes = match call.verb {
         "get" | "list" => bytes::Bytes::new(),
         _ => body::read(body).await?,
     };
     if call.path.subresource.is_some() {
-        return sub::serve(call, &bytes).await;
+        return sub::serve(call, &bytes).boxed().await;
     }
     check_verb(call)?;
     if call.resource.collection.is_none() {
-        return review::serve(call, &bytes).await;
+        return review::serve(call, &bytes).boxed().await;
     }
     match call.verb {
-        "get" => get::get(call).await,
-        "list" => list::list(call).await,
-        "create" => create::create(call, &bytes).await,
-        "update" => update::update(call, &bytes).await,
-        "patch" => patch::patch(call, &bytes).await,
-        "delete" => delete::delete(call, &bytes).await,
-        "deletecollection" => delete::delete_collection(call, &bytes).await,
+        "get" => get::get(call).boxed().await,
+        "list" => list::list(call).boxed().await,
+        "create" => create::create(call, &bytes).boxed().await,
+        "update" => update::update(call, &bytes).boxed().await,
+        "patch" => patch::patch(call, &bytes).boxed().await,
+        "delete" => delete::delete(call, &bytes).boxed().await,
+        "deletecollection" => delete::delete_collection(call, &bytes).boxed().await,
         _ => Err(method_not_allowed()),
     }
 }

@@ -1,11 +1,8 @@
 //! Which manager set which fields: the one place that asks `kinds` to keep metadata.managedFields.
 
-use std::borrow::Cow;
-use std::sync::Arc;
-
 use api::StatusError;
 use kinds::Object;
-use kinds::apply::FieldManager;
+use kinds::apply::{FieldManager, Owners};
 use serde_json::Value;
 
 use super::call::Call;
@@ -25,20 +22,18 @@ fn field_manager<'a>(call: &'a Call, manager: &'a str) -> Option<FieldManager<'a
 
 /// The list of owners after a write that makes `new`. The writer owns what differs from `old`. To be called before admission changes anything: what that
 /// adds is nobody's. From here on the list travels beside the object, which is copied and compared many times. Kinds without a schema are not tracked.
-pub fn after(call: &Call, old: Option<&Current>, new: &mut dyn Object, ownership: &Ownership) -> Option<Arc<Value>> {
-    let live = old.and_then(|old| old.object.owners().cloned());
+pub fn after(call: &Call, old: Option<&Current>, new: &mut dyn Object, ownership: &Ownership) -> Option<Owners> {
+    let live = old.and_then(|old| old.object.owners());
     let sent = kinds::apply::take_owners(new);
     let manager = match ownership {
         Ownership::Update(manager) => field_manager(call, manager),
-        Ownership::Applied => return sent.map(Arc::new),
+        Ownership::Applied => return sent,
         Ownership::Keep => None,
     };
-    let Some(manager) = manager else { return sent.map(Arc::new).or(live) };
-    let value = write::finish(call, new);
-    match manager.track_update(old.map(|old| &old.value), live.as_deref(), &value, sent.as_ref())? {
-        Cow::Borrowed(_) => live,
-        Cow::Owned(owners) => Some(Arc::new(owners)),
-    }
+    let Some(manager) = manager else { return sent.or_else(|| live.cloned()) };
+    let by_values = || manager.changes(old.map(|old| old.json(call)), &write::finish(call, new));
+    let changes = manager.changes_of_parts(old.map(|old| old.object.object()), new).unwrap_or_else(by_values);
+    manager.track(changes, live, sent.as_ref())
 }
 
 /// The live object with the configuration applied to it; conflicts with other managers unless `force=true`.

@@ -1,10 +1,10 @@
 //! PATCH: makes an object out of the stored one, then it is an update.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use api::{Reason, StatusError};
 use bytes::Bytes;
+use codec::Cursor;
 use http::Response;
 use kinds::Object;
 use kinds::schema::Schema;
@@ -25,20 +25,28 @@ const MANAGED: &[u8] = b"managedFields";
 pub enum Patch {
     Json(Bytes),
     Merge(Bytes),
-    Strategic(Value),
+    Strategic(Bytes),
     Apply(Value),
+}
+
+fn parse(bytes: &[u8]) -> Result<Value, StatusError> {
+    let value: Value = serde_json::from_slice(bytes).map_err(|e| StatusError::bad_request(format!("error decoding patch: {e}")))?;
+    if value.is_object() { Ok(value) } else { Err(StatusError::bad_request("error decoding patch: it must be an object")) }
+}
+
+/// What `parse` would refuse is refused, without a value being made of the rest.
+fn check_object(bytes: &[u8]) -> Result<(), StatusError> {
+    let is_object =
+        Cursor::of(bytes).is_some_and(|mut from| from.peek() == Some(b'{') && from.literal().and_then(|_| from.end()).is_some());
+    if is_object { Ok(()) } else { parse(bytes).map(drop) }
 }
 
 impl Patch {
     pub fn read(call: &Call, bytes: &Bytes) -> Result<Self, StatusError> {
-        let parse = |bytes: &[u8]| -> Result<Value, StatusError> {
-            let value: Value = serde_json::from_slice(bytes).map_err(|e| StatusError::bad_request(format!("error decoding patch: {e}")))?;
-            if value.is_object() { Ok(value) } else { Err(StatusError::bad_request("error decoding patch: it must be an object")) }
-        };
         let patch = match content_type(&call.headers).as_str() {
             "application/json-patch+json" => Ok(Self::Json(bytes.clone())),
             "application/merge-patch+json" => Ok(Self::Merge(bytes.clone())),
-            "application/strategic-merge-patch+json" => parse(bytes).map(Self::Strategic),
+            "application/strategic-merge-patch+json" => check_object(bytes).map(|()| Self::Strategic(bytes.clone())),
             "application/apply-patch+yaml" => parse(&convert::from_yaml(bytes)?.0).map(Self::Apply),
             _ => {
                 let message = "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/strategic-merge-patch+json, application/apply-patch+yaml";
@@ -46,10 +54,24 @@ impl Patch {
             }
         }?;
         call.record.sent(None, || match &patch {
-            Self::Json(bytes) | Self::Merge(bytes) => serde_json::from_slice(bytes).unwrap_or_default(),
-            Self::Strategic(value) | Self::Apply(value) => value.clone(),
+            Self::Json(bytes) | Self::Merge(bytes) | Self::Strategic(bytes) => serde_json::from_slice(bytes).unwrap_or_default(),
+            Self::Apply(value) => value.clone(),
         });
         Ok(patch)
+    }
+
+    /// The patched object, where the patch is as nearly all are.
+    fn directly(&self, call: &Call, current: &Current) -> Option<Box<dyn Object>> {
+        let (Self::Merge(patch) | Self::Strategic(patch)) = self else { return None };
+        kinds::patch::directly(current.object.object(), call.resource.row.schema(), patch, matches!(self, Self::Strategic(_)))
+    }
+
+    /// The fields that it has twice.
+    fn repeated(&self) -> Vec<String> {
+        match self {
+            Self::Merge(patch) | Self::Strategic(patch) => kinds::check::check(patch, Schema::Untyped).warnings().collect(),
+            Self::Json(_) | Self::Apply(_) => Vec::new(),
+        }
     }
 
     /// The patched value; apply is not done here.
@@ -58,7 +80,7 @@ impl Patch {
             Self::Json(patch) => kinds::patch::json_patch(current, patch)?,
             Self::Merge(patch) => kinds::patch::json_merge(current, patch)?,
             Self::Strategic(patch) => {
-                let mut patched = kinds::patch::strategic_merge(current, patch, schema)?;
+                let mut patched = kinds::patch::strategic_merge(current, &parse(patch)?, schema)?;
                 // Upstream reads no kind here (applyPatchToObject): Ansible patches the Scale of a Deployment with one that calls itself a Deployment.
                 for field in ["apiVersion", "kind"] {
                     patched[field] = current[field].clone();
@@ -77,27 +99,25 @@ pub async fn patch(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
         check_repeated(call, validation, bytes)?;
         return apply(call, config, validation).await;
     }
-    let repeated = match &patch {
-        Patch::Merge(_) | Patch::Strategic(_) => kinds::check::check(bytes, Schema::Untyped).warnings().collect(),
-        _ => Vec::new(),
-    };
     let schema = call.info().schema;
     if matches!(patch, Patch::Strategic(_)) && Schema::of(schema).is_none() {
         let message = "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
         return Err(StatusError::new(Reason::UnsupportedMediaType, message));
     }
-    let is_about_owners = bytes.windows(MANAGED.len()).any(|word| word == MANAGED);
     let make = &mut move |call: &mut Call, current: &Current| {
-        let mut now = Cow::Borrowed(&current.value);
-        if is_about_owners {
-            kinds::apply::put_owners(now.to_mut(), current.object.owners().map(Arc::as_ref));
+        if let Some(object) = patch.directly(call, current) {
+            return named(call, object);
+        }
+        let mut now = Cow::Borrowed(current.json(call));
+        if bytes.windows(MANAGED.len()).any(|word| word == MANAGED) {
+            kinds::apply::put_owners(now.to_mut(), current.object.owners());
         }
         if matches!(patch, Patch::Json(_)) {
             // It may ask for the version that it was made for; others bring theirs.
             now.to_mut()["metadata"]["resourceVersion"] = current.entry.revision.to_string().into();
         }
         let patched = patch.to(&now, schema)?;
-        decode(call, patched, validation, repeated.clone())
+        decode(call, patched, validation, patch.repeated())
     };
     let ownership = Ownership::Update(call.field_manager());
     let updated = update_with(call, make, ownership).await?;
@@ -122,7 +142,12 @@ fn decode(call: &mut Call, mut value: Value, validation: Validation, repeated: V
     // Before it is compared with what is stored: what is not written is no change.
     kinds::omit::empties(&mut value, call.resource.row.schema());
     body::check_patched(call, &mut value, &repeated, validation).map_err(|why| does_not_fit(&value, &why))?;
-    let mut object = call.resource.row.from_value(&value).map_err(|error| does_not_fit(&value, &error.to_string()))?;
+    let object = call.resource.row.from_value(&value).map_err(|error| does_not_fit(&value, &error.to_string()))?;
+    named(call, object)
+}
+
+/// What a patch made is still the object of the URL.
+fn named(call: &Call, mut object: Box<dyn Object>) -> Result<Box<dyn Object>, StatusError> {
     let given = object.meta().name.clone().unwrap_or_default();
     if given != call.name() {
         return Err(StatusError::bad_request(format!(
@@ -169,7 +194,7 @@ async fn apply(call: &mut Call, mut config: Value, validation: Validation) -> Re
     }
     let make = &mut move |call: &mut Call, current: &Current| {
         let mut live = current.object.to_value();
-        kinds::apply::put_owners(&mut live, current.object.owners().map(Arc::as_ref));
+        kinds::apply::put_owners(&mut live, current.object.owners());
         let value = ownership::apply(call, Some(&live), &config, &manager)?;
         decode(call, value, validation, Vec::new())
     };

@@ -62,7 +62,7 @@ impl<'a> Parts<'a> {
         if text.is_empty() {
             return None;
         }
-        let end = text.find('/').unwrap_or(text.len());
+        let end = text.bytes().position(|byte| byte == b'/').unwrap_or(text.len());
         self.0 = &text[end..];
         Some(&text[..end])
     }

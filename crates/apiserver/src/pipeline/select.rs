@@ -5,6 +5,7 @@ use api::{FieldErrors, Path, Reason, StatusError};
 
 use super::call::Call;
 use crate::cache::{Collection, Entry, WAKE_FIELDS};
+use crate::table::Resource;
 
 /// Label selector, field selector and place, compiled.
 #[derive(Clone)]
@@ -37,6 +38,14 @@ impl Selection {
         Ok(Self { labels, fields, prefix })
     }
 
+    /// What of it can be told of stored objects, if that is not all: the fields of a version that a webhook makes are known when it has made it.
+    pub fn before_conversion(&self, resource: &Resource) -> Option<Self> {
+        resource.converter.as_ref()?;
+        let mut early = self.clone();
+        early.fields.requirements.retain(|term| term.field.starts_with("metadata."));
+        (early.fields.requirements.len() < self.fields.requirements.len()).then_some(early)
+    }
+
     pub fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty()
     }
@@ -48,7 +57,9 @@ impl Selection {
 
     /// Whether the entry is selected; its place is checked too.
     pub fn matches(&self, entry: &Entry) -> bool {
-        entry.key.starts_with(&self.prefix) && self.labels.matches(&entry.labels) && self.fields.matches(|field| entry.field(field))
+        entry.key.starts_with(&self.prefix)
+            && self.labels.matches_by(|key| entry.label(key))
+            && self.fields.matches(|field| entry.field(field))
     }
 }
 

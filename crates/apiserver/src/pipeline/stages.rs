@@ -60,12 +60,13 @@ fn request<'a>(call: &'a Call, step: Step<'a>, object: Option<&'a mut Draft>, ol
         subresource: call.subresource(),
         user: &call.user,
         dry_run: step.dry_run,
-        options: WriteOptions { verb: call.verb, query: &call.query, delete: step.delete },
+        options: WriteOptions { query: &call.query, delete: step.delete },
         object,
         old,
         record: &call.record,
         rounds: Rounds::default(),
         charges: Vec::new(),
+        was_in_vain: false,
     }
 }
 

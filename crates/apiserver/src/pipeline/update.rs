@@ -1,6 +1,6 @@
 //! PUT, and the stages that patches share with it: from the stored object and a wanted one to a stored one.
 
-use std::sync::Arc;
+use std::sync::OnceLock;
 
 use api::{FieldErrors, Path, StatusError};
 use bytes::Bytes;
@@ -25,26 +25,46 @@ pub const MODIFIED: &str = "the object has been modified; please apply your chan
 pub struct Current {
     pub entry: Entry,
     pub object: Draft,
-    /// Its JSON in the resource's version, as upstream would write it, but for the list of owners: that is beside the object.
-    pub value: Value,
+    /// Made when it is first asked for.
+    json: OnceLock<Value>,
     /// It is stored in a version that is not the one to store any more.
     is_stale: bool,
 }
 
 impl Current {
     async fn of(call: &Call, stored: Entry) -> Result<Self, StatusError> {
+        let (row, mut json) = (&call.resource.row, OnceLock::new());
         let is_stale = convert::is_stale(&call.resource, &stored.value);
-        let entry = convert::ready_one(&call.core.callouts, &call.resource, stored).await?;
-        let value = serde_json::from_slice(&entry.value).map_err(StatusError::internal)?;
-        let mut value = convert::from_stored(&call.resource, value);
-        // What an older version of us stored is compared in the form of today, or an update of something else seems to change it.
-        kinds::omit::empties(&mut value, call.resource.row.schema());
-        let owners = kinds::apply::take_listed(&mut value);
-        let mut object = call.resource.row.from_value(&value).map_err(StatusError::internal)?;
+        let (entry, mut object, owners) = if !call.resource.is_converted() && kinds::written::is_as_go(&stored.value) {
+            let (object, owners) = (row.decode_unowned(&stored.value).map_err(StatusError::internal)?, stored.owners());
+            (stored, object, owners)
+        } else {
+            let entry = convert::ready_one(&call.core.callouts, &call.resource, stored).await?;
+            let value = serde_json::from_slice(&entry.value).map_err(StatusError::internal)?;
+            let mut value = convert::from_stored(&call.resource, value);
+            // What an older version of us stored is compared in the form of today, or an update of something else seems to change it.
+            kinds::omit::empties(&mut value, row.schema());
+            let owners = kinds::apply::take_listed(&mut value);
+            let object = row.from_value(&value).map_err(StatusError::internal)?;
+            json = value.into();
+            (entry, object, owners)
+        };
         object.meta_mut().resource_version = Some(entry.revision.to_string());
-        let mut object = Draft::new(call.resource.row.clone(), call.subresource(), object);
-        object.set_owners(owners.map(Arc::new));
-        Ok(Self { object, entry, value, is_stale })
+        let mut object = Draft::new(row.clone(), call.subresource(), object);
+        object.set_owners(owners);
+        Ok(Self { object, entry, json, is_stale })
+    }
+
+    /// Its JSON in the resource's version, as upstream would write it, but for the list of owners: that is beside the object.
+    pub fn json(&self, call: &Call) -> &Value {
+        self.json.get_or_init(|| write::finish(call, self.object.object()))
+    }
+
+    /// Whether the same would be stored of the other one.
+    fn is_same(&self, call: &Call, other: &Draft) -> bool {
+        let by_parts = kinds::written::are_same(self.object.object(), other.object(), call.resource.row.schema());
+        by_parts.unwrap_or_else(|| *self.json(call) == write::finish(call, other.object()))
+            && kinds::apply::are_same(self.object.owners(), other.owners())
     }
 }
 
@@ -64,7 +84,7 @@ impl Updated {
 
 pub async fn update(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let wanted = body::object(call, bytes)?;
-    let mut wanted = body::normal(call, wanted.as_ref())?;
+    let mut wanted = body::normal(call, wanted)?;
     let name = call.name().to_owned();
     let given = wanted.meta().name.as_deref().unwrap_or_default();
     if given.is_empty() {
@@ -130,13 +150,11 @@ async fn swap(call: &Call, current: &Current, mut wanted: Box<dyn Object>, owner
     let mut wanted = Draft::new(call.resource.row.clone(), call.subresource(), wanted);
     stages::shape(call, step, &mut wanted, Some(current), ownership).await?;
     let passed = stages::check(call, step, &mut wanted, Some(old)).await?;
-    let mut value = write::finish(call, wanted.object());
-    let owners = [&wanted, old].map(|object| object.owners().map(Arc::as_ref));
     let goes = wanted.meta().deletion_timestamp.is_some()
         && wanted.meta().deletion_grace_period_seconds.unwrap_or(0) == 0
         && write::is_held(old.object())
         && !write::is_held(wanted.object());
-    let is_same = value == current.value && kinds::apply::are_same(owners[0], owners[1]);
+    let is_same = current.is_same(call, &wanted);
     let mut changes_nothing = is_same && !goes && !current.is_stale;
     if changes_nothing && !step.dry_run {
         changes_nothing = !call.source()?.storage.is_stale(&call.key(&name)).await.map_err(|error| store_error(&error))?;
@@ -144,8 +162,7 @@ async fn swap(call: &Call, current: &Current, mut wanted: Box<dyn Object>, owner
     let bytes = if is_same && !current.is_stale {
         current.entry.value.clone()
     } else {
-        kinds::apply::put_owners(&mut value, owners[usize::from(is_same)]);
-        write::encode(call, value).await?
+        write::encode(call, wanted.object(), if is_same { old.owners() } else { wanted.owners() }).await?
     };
     if changes_nothing || step.dry_run {
         return Ok(Some(Updated::Stored(write::unwritten(call, &name, bytes, current.entry.revision)?)));

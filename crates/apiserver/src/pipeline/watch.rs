@@ -84,6 +84,9 @@ struct Watcher {
     /// Everything up to here was sent.
     reached: i64,
     deadline: Instant,
+    /// Whether a webhook has to make the version that is watched, and whether the selection is by fields of that.
+    converts: bool,
+    selects_converted: bool,
     headers: bool,
     ended: bool,
     /// Events that it was told.
@@ -103,7 +106,9 @@ impl Watcher {
             None => call.source()?.reach_newest().await?,
             Some(revision) => call.source()?.reach(revision).await?,
         }
-        let wake = match selection.narrowed() {
+        let early = selection.before_conversion(&call.resource);
+        let (selects_converted, stored) = (early.is_some(), early.as_ref().unwrap_or(&selection));
+        let wake = match stored.narrowed() {
             Some((field, value)) => collection.subscribe_to(field, value),
             None => collection.subscribe(),
         };
@@ -112,7 +117,7 @@ impl Watcher {
         let from_now = matches!(version, None | Some(0));
         let (initial, position) = if streaming == Some(true) || (from_now && streaming.is_none()) {
             list::readable(&collection, |key| key.starts_with(&selection.prefix))?;
-            let (mut initial, position) = collection.snapshot(&selection.prefix, |entry| selection.matches(entry));
+            let (mut initial, position) = collection.snapshot(&selection.prefix, |entry| stored.matches(entry));
             initial.reverse();
             (initial, position)
         } else {
@@ -122,11 +127,12 @@ impl Watcher {
         let now = base::clock::monotonic();
         let deadline = now + timeout(call)?;
         // The objects may be newer than what was reached when they were read.
-        let initial = match call.view.shape {
-            Shape::Metadata => initial,
-            _ => convert::ready(&call.core.callouts, &call.resource, initial).await?,
-        };
         let newest = initial.iter().map(|entry| entry.revision).max().unwrap_or(0).max(reached);
+        let converts = call.resource.converter.is_some() && (selects_converted || !matches!(call.view.shape, Shape::Metadata));
+        let mut initial = if converts { convert::ready(&call.core.callouts, &call.resource, initial).await? } else { initial };
+        if selects_converted {
+            initial.retain(|entry| selection.matches(entry));
+        }
         let (metrics, info) = (&call.core.metrics, call.info());
         Ok(Self {
             core: call.core.clone(),
@@ -136,7 +142,9 @@ impl Watcher {
             initial_end: (streaming == Some(true) && bookmarks).then_some(newest),
             initial,
             position,
-            is_wide: selection.narrowed().is_none(),
+            is_wide: stored.narrowed().is_none(),
+            converts,
+            selects_converted,
             selection,
             wake,
             last: now,
@@ -219,7 +227,7 @@ impl Watcher {
             let expired = |old: crate::cache::TooOld| too_old(self.reached, old.oldest);
             self.collection.read(self.position, BATCH, events).map_err(expired)?;
             self.position += events.len() as u64;
-            if self.resource.converter.is_some() && !matches!(self.view.shape, Shape::Metadata) {
+            if self.converts {
                 self.convert(events).await?;
             }
             let mut frames: Vec<Bytes> = Vec::new();
@@ -241,7 +249,7 @@ impl Watcher {
         let entries = events.iter().map(|event| event.entry.clone()).collect();
         let entries = convert::ready(&self.core.callouts, &self.resource, entries).await?;
         // What was there before is only sent where it leaves the selection.
-        let leaves = |event: &Event| event.before.is_some() && !self.selection.matches(&event.entry);
+        let leaves = |event: &Event| event.before.is_some() && (self.selects_converted || !self.selection.matches(&event.entry));
         let before = events.iter().filter(|event| leaves(event)).filter_map(|event| event.before.clone()).collect();
         let mut before = convert::ready(&self.core.callouts, &self.resource, before).await?.into_iter();
         for (event, entry) in events.iter_mut().zip(entries) {

@@ -4,6 +4,7 @@ use api::meta::v1::{ObjectMeta, Time};
 use api::{FieldErrors, StatusError};
 use bytes::Bytes;
 use kinds::Object;
+use kinds::apply::Owners;
 use serde_json::Value;
 use store::{Compare, DeleteRequest, KeyRange, Kv, Op, OpResponse, PutRequest, RangeRequest, Txn};
 
@@ -36,16 +37,19 @@ pub fn invalid(call: &Call, name: &str, errors: &FieldErrors) -> Result<(), Stat
 /// The JSON value of a typed object as upstream would write it, in the resource's version. Without a resourceVersion.
 pub fn finish(call: &Call, object: &dyn Object) -> Value {
     let mut value = object.to_value();
-    if let Some(meta) = value.get_mut("metadata").and_then(Value::as_object_mut) {
-        meta.remove("resourceVersion");
-        meta.remove("selfLink");
-    }
-    kinds::omit::empties(&mut value, call.resource.row.schema());
+    kinds::omit::at_rest(&mut value, call.resource.row.schema());
     value
 }
 
-/// The bytes that are stored for a value of the resource's version.
-pub async fn encode(call: &Call, value: Value) -> Result<Bytes, StatusError> {
+/// The bytes that are stored of an object with its list of owners.
+pub async fn encode(call: &Call, object: &dyn Object, owners: Option<&Owners>) -> Result<Bytes, StatusError> {
+    if !call.resource.is_converted()
+        && let Some(bytes) = kinds::written::bytes(object, call.resource.row.schema(), owners)
+    {
+        return Ok(bytes.into());
+    }
+    let mut value = finish(call, object);
+    kinds::apply::put_owners(&mut value, owners);
     let stored = convert::to_stored(&call.core.callouts, &call.resource, value).await?;
     serde_json::to_vec(&stored).map(Bytes::from).map_err(StatusError::internal)
 }
@@ -96,7 +100,7 @@ pub fn unwritten(call: &Call, name: &str, value: Bytes, revision: i64) -> Result
 
 fn entry(call: &Call, name: &str, revision: i64, value: Bytes, prefix: usize) -> Result<Entry, StatusError> {
     let key = call.key(name);
-    Entry::bare(&key[prefix..], revision, value).map_err(StatusError::internal)
+    Entry::written(&key[prefix..], revision, value).map_err(StatusError::internal)
 }
 
 /// Deletes the key if it is still at `expected`; gives the revision, or `None` where it is not.

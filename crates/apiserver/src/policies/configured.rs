@@ -6,11 +6,12 @@ use std::sync::Arc;
 use api::admissionregistration::v1::{MatchCondition, MatchResources, ParamKind, ParamRef};
 use cel::{Env, Program, Type};
 use kinds::Kind;
-use kinds::expressions::{self, NAMESPACE, Names};
+use kinds::expressions::{self, Names};
 use parking_lot::RwLock;
 
 use super::conditions::Conditions;
 use super::scene::Variable;
+use super::shown::Reads;
 use super::target::Target;
 use crate::Objects;
 
@@ -23,8 +24,7 @@ pub struct Policy<W> {
     pub params: Option<ParamKind>,
     /// Whether a write goes on when the policy fails.
     pub is_optional: bool,
-    /// Whether an expression reads `namespaceObject`.
-    pub reads_namespace: bool,
+    pub reads: Reads,
     /// What it does to writes.
     pub work: W,
     pub bindings: Vec<Binding>,
@@ -105,14 +105,15 @@ impl<C: Configuration> Configured<C> {
 fn compile<C: Configuration>(policy: &C::Policy, source: Source, bindings: Vec<Binding>) -> Policy<C::Work> {
     let has_params = source.params.is_some();
     let env = expressions::env(Names { params: has_params, authorizer: true }, &Type::Dyn);
-    let (mut variables, mut reads_namespace) = (Vec::new(), source.conditions.iter().any(|c| c.expression.contains("namespaceObject")));
+    let is_named = |name: &str| source.conditions.iter().any(|condition| condition.expression.contains(name));
+    let (mut variables, mut reads) = (Vec::new(), Reads { request: is_named("request"), namespace: is_named("namespaceObject") });
     let mut names = source.variables.iter().map(|(name, _)| name.clone());
     let list = source.variables.iter().map(|(name, expression)| (name.as_str(), expression.as_str()));
     let env = expressions::variables(env, list, |program| {
-        reads_namespace |= program.as_ref().is_ok_and(|program| program.reads(NAMESPACE));
+        program.iter().for_each(|program| reads.add(program));
         variables.push(Variable { name: names.next().unwrap_or_default(), program });
     });
-    let work = C::work(policy, env, &mut |program| reads_namespace |= program.reads(NAMESPACE));
+    let work = C::work(policy, env, &mut |program| reads.add(program));
     Policy {
         name: source.name,
         target: Target::new(source.matches.unwrap_or_default()),
@@ -120,7 +121,7 @@ fn compile<C: Configuration>(policy: &C::Policy, source: Source, bindings: Vec<B
         variables,
         params: source.params,
         is_optional: source.failure_policy.as_deref() == Some("Ignore"),
-        reads_namespace,
+        reads,
         work,
         bindings,
     }

@@ -117,7 +117,7 @@ impl Mutating {
             {
                 continue;
             }
-            let params = match params::find(objects, policy.params.as_ref(), binding.params.as_ref(), request.namespace) {
+            let params = match params::find(&self.callouts, policy.params.as_ref(), binding.params.as_ref(), request.namespace).await {
                 Ok(params) => params,
                 Err(cause) => {
                     failed(policy, binding, request, &format!("failed to configure binding: {cause}"))?;
@@ -149,7 +149,7 @@ impl Mutating {
         for (index, mutation) in turn.policy.work.mutations.iter().enumerate() {
             // Each of them sees what the one before has made.
             let objects = &self.configured.objects;
-            let shown = Shown::new(objects, &self.callouts, request, turn.resource.clone(), turn.policy.reads_namespace).await?;
+            let shown = Shown::new(objects, &self.callouts, request, turn.resource.clone(), turn.policy.reads).await?;
             if index == 0 {
                 let hold = match &turn.policy.conditions {
                     Ok(conditions) => conditions.hold(&shown.subject(turn.params), turn.answers).await,

@@ -6,15 +6,21 @@ use api::admissionregistration::v1::{ParamKind, ParamRef};
 use api::selector::Selector;
 use serde_json::Value;
 
-use crate::Objects;
 use crate::cache::Entry;
+use crate::callouts::Callouts;
+use crate::pipeline::convert;
 use crate::table::Resource;
 
 /// Each of them is a reason to evaluate the policy: null, once, where none are asked for. An error is for the failure policy.
-pub fn find(objects: &Objects, kind: Option<&ParamKind>, wanted: Option<&ParamRef>, namespace: &str) -> Result<Vec<Arc<Value>>, String> {
+pub async fn find(
+    callouts: &Callouts,
+    kind: Option<&ParamKind>,
+    wanted: Option<&ParamRef>,
+    namespace: &str,
+) -> Result<Vec<Arc<Value>>, String> {
     let Some(kind) = kind else { return Ok(vec![Arc::default()]) };
     let (api_version, name) = (kind.api_version.as_deref().unwrap_or_default(), kind.kind.as_deref().unwrap_or_default());
-    let rows = objects.rows();
+    let rows = callouts.objects().rows();
     let is_kind =
         |resource: &&Arc<Resource>| resource.api_version == api_version && resource.info().kind == name && resource.collection.is_some();
     let resource = rows
@@ -37,6 +43,7 @@ pub fn find(objects: &Objects, kind: Option<&ParamKind>, wanted: Option<&ParamRe
     if found.is_empty() && wanted.parameter_not_found_action.as_deref() != Some("Allow") {
         return Err("no params found for policy binding with `Deny` parameterNotFoundAction".into());
     }
+    let found = Box::pin(convert::ready(callouts, resource, found)).await.map_err(|error| error.message().to_owned())?;
     found.iter().map(|entry| read(resource, entry)).collect()
 }
 
@@ -48,15 +55,10 @@ fn entries(resource: &Resource, wanted: &ParamRef, namespace: &str) -> Result<Ve
     }
     let selector = wanted.selector.as_ref().map_or(Ok(Selector::everything()), Selector::from_label_selector);
     let selector = selector.map_err(|error| error.to_string())?;
-    Ok(collection.list(&prefix, &prefix, |entry| selector.matches(&entry.labels), usize::MAX).0)
+    Ok(collection.list(&prefix, &prefix, |entry| selector.matches_by(|key| entry.label(key)), usize::MAX).0)
 }
 
 fn read(resource: &Resource, entry: &Entry) -> Result<Arc<Value>, String> {
     let value: Value = serde_json::from_slice(&entry.json()).map_err(|error| error.to_string())?;
-    let value = if resource.is_converted() { resource.row.from_stored(value) } else { value };
-    if value["apiVersion"] != resource.api_version {
-        // Only its webhook could convert it.
-        return Err(format!("the param {} is stored as {}: a paramKind of that version can read it", entry.name(), value["apiVersion"]));
-    }
-    Ok(Arc::new(value))
+    Ok(Arc::new(convert::from_stored(resource, value)))
 }

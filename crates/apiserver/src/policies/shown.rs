@@ -5,8 +5,9 @@ use std::sync::Arc;
 use api::StatusError;
 use api::core::v1::Namespace;
 use api::meta::v1::StatusCause;
-use cel::Question;
+use cel::{Program, Question};
 use codec::Codec;
+use kinds::expressions::{NAMESPACE, REQUEST};
 use serde_json::Value;
 
 use super::Subject;
@@ -15,6 +16,20 @@ use crate::admission::{AdmissionRequest, forbid};
 use crate::callouts::Callouts;
 use crate::table::Resource;
 use crate::webhooks::Versioned;
+
+/// What a policy's expressions read of all that takes time to make: `request`, `namespaceObject`.
+#[derive(Clone, Copy)]
+pub struct Reads {
+    pub request: bool,
+    pub namespace: bool,
+}
+
+impl Reads {
+    pub fn add(&mut self, program: &Program) {
+        self.request |= program.reads(REQUEST);
+        self.namespace |= program.reads(NAMESPACE);
+    }
+}
 
 pub struct Shown {
     pub versioned: Versioned,
@@ -28,12 +43,12 @@ impl Shown {
         callouts: &Callouts,
         request: &AdmissionRequest<'_>,
         resource: Arc<Resource>,
-        with_namespace: bool,
+        reads: Reads,
     ) -> Result<Self, StatusError> {
         let versioned = Versioned::new(callouts, request, resource).await?;
         let is_namespace = request.info.group.is_empty() && request.info.resource == "namespaces";
         let namespace = match request.namespace {
-            name if !with_namespace || name.is_empty() || is_namespace => Value::Null,
+            name if !reads.namespace || name.is_empty() || is_namespace => Value::Null,
             name => match objects.get::<Namespace>(None, name) {
                 Some(found) => found.encode_value(),
                 // It may be too new for the cache.
@@ -44,8 +59,8 @@ impl Shown {
             },
         };
         let some = if versioned.object.is_null() { &versioned.old } else { &versioned.object };
-        let described = request.described(&versioned.resource, some);
-        Ok(Self { request: Value::Object(described), versioned, namespace })
+        let described = if reads.request { request.described(&versioned.resource, some).into() } else { Value::Null };
+        Ok(Self { request: described, versioned, namespace })
     }
 
     pub fn subject<'a>(&'a self, params: &'a Value) -> Subject<'a> {

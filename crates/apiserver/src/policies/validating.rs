@@ -131,7 +131,7 @@ impl Validating {
             {
                 continue;
             }
-            let params = match params::find(objects, policy.params.as_ref(), binding.params.as_ref(), request.namespace) {
+            let params = match params::find(&self.callouts, policy.params.as_ref(), binding.params.as_ref(), request.namespace).await {
                 Ok(params) => params,
                 Err(cause) if !policy.is_optional => {
                     outcome.deny(&policy.name, Some(&binding.name), &format!("failed to configure binding: {cause}"), None);
@@ -140,7 +140,7 @@ impl Validating {
                 Err(_) => continue,
             };
             if shown.is_none() {
-                let made = Shown::new(objects, &self.callouts, request, resource.clone(), policy.reads_namespace);
+                let made = Shown::new(objects, &self.callouts, request, resource.clone(), policy.reads);
                 shown = Some(made.await?);
             }
             let Some(shown) = &shown else { continue };

@@ -9,6 +9,8 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use super::dial::Target;
+use super::slowed::Slowed;
+use crate::pipeline::Core;
 use crate::transport::body::{Body, RequestBody};
 use crate::transport::held::Held;
 
@@ -39,29 +41,30 @@ async fn send_as_is(tasks: &base::Tasks, target: &Target, mut request: Request<R
 /// Sends the request on without the caller's credentials, and the answer back; upgraded connections are joined. `host`: what the target is called, where
 /// that is not its address.
 pub async fn relay(
-    tasks: &base::Tasks,
+    core: &Core,
     target: &Target,
     mut request: Request<RequestBody>,
     host: Option<&str>,
 ) -> Result<Response<Body>, StatusError> {
     let upgrades = stream::upgrade::requested(request.headers()).is_some();
-    let ours = upgrades.then(|| Ours::of(&mut request));
+    let ours = upgrades.then(|| Ours::of(&mut request, core.options.connections.max_connection_bytes_per_sec));
     clean(request.headers_mut(), upgrades);
     let host = HeaderValue::from_str(host.filter(|host| !host.is_empty()).unwrap_or(&target.authority())).map_err(StatusError::internal)?;
     request.headers_mut().insert(HOST, host);
-    let response = send_as_is(tasks, target, request).await?;
-    passed_on(tasks, ours, response)
+    let response = send_as_is(&core.tasks, target, request).await?;
+    passed_on(&core.tasks, ours, response)
 }
 
 /// The client's connection, if it asks for another protocol.
 pub struct Ours {
     upgrade: OnUpgrade,
     held: Option<Held>,
+    bytes_per_second: u64,
 }
 
 impl Ours {
-    pub fn of(request: &mut Request<RequestBody>) -> Self {
-        Self { upgrade: hyper::upgrade::on(&mut *request), held: Held::of(request.extensions()) }
+    pub fn of(request: &mut Request<RequestBody>, bytes_per_second: u64) -> Self {
+        Self { upgrade: hyper::upgrade::on(&mut *request), held: Held::of(request.extensions()), bytes_per_second }
     }
 }
 
@@ -75,12 +78,12 @@ pub fn passed_on(tasks: &base::Tasks, ours: Option<Ours>, mut response: Response
     let Some(ours) = ours else { return Err(StatusError::internal("the backend changed the protocol without being asked")) };
     let theirs = hyper::upgrade::on(&mut response);
     tasks.spawn("apiserver-stream", async move {
-        let _held = ours.held;
+        let (_held, rate) = (ours.held, ours.bytes_per_second);
         let (ours, theirs) = match tokio::try_join!(ours.upgrade, theirs) {
             Ok(joined) => joined,
             Err(error) => return tracing::debug!(%error, "an upgrade did not happen"),
         };
-        let ended = tokio::io::copy_bidirectional(&mut TokioIo::new(ours), &mut TokioIo::new(theirs)).await;
+        let ended = tokio::io::copy_bidirectional(&mut TokioIo::new(ours), &mut Slowed::new(TokioIo::new(theirs), rate)).await;
         if let Err(error) = ended {
             tracing::debug!(%error, "a stream ended");
         }

@@ -6,6 +6,7 @@ pub mod forward;
 mod html;
 mod location;
 mod proxy;
+mod slowed;
 pub mod through;
 
 use api::StatusError;
@@ -118,7 +119,7 @@ async fn streams(call: &Call, mut request: Request<RequestBody>) -> Result<Respo
         }
     }
     *request.uri_mut() = path.parse().map_err(StatusError::internal)?;
-    forward::relay(&call.core.tasks, &target, request, None).await
+    forward::relay(&call.core, &target, request, None).await
 }
 
 /// What the channels of a WebSocket are for.
@@ -169,12 +170,14 @@ async fn translated(
         .ok_or_else(|| StatusError::bad_request("a WebSocket request needs Sec-WebSocket-Key"))?;
     let ours = hyper::upgrade::on(&mut request);
     let theirs = hyper::upgrade::on(&mut answer);
-    let held = Held::of(request.extensions());
+    let (held, rate) = (Held::of(request.extensions()), call.core.options.connections.max_connection_bytes_per_sec);
     call.core.tasks.spawn("apiserver-stream", async move {
         let _held = held;
         let joined = tokio::try_join!(ours, theirs);
         let (client, runtime) = match joined {
-            Ok((client, runtime)) => (hyper_util::rt::TokioIo::new(client), hyper_util::rt::TokioIo::new(runtime)),
+            Ok((client, runtime)) => {
+                (hyper_util::rt::TokioIo::new(client), slowed::Slowed::new(hyper_util::rt::TokioIo::new(runtime), rate))
+            }
             Err(error) => return tracing::debug!(%error, "an upgrade did not happen"),
         };
         let ended = match carried {

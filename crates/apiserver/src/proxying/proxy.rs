@@ -33,7 +33,7 @@ pub async fn serve(call: &Call, mut request: Request<RequestBody>) -> Result<Res
     let through = Through::new(prefix, host, target.authority());
     let client = request.extensions().get::<PeerAddress>().map(|peer| peer.0.ip());
     forwarded(request.headers_mut(), &format!("{prefix}{path}"), client);
-    let answer = forward::relay(&call.core.tasks, &target, request, Some(host)).await;
+    let answer = forward::relay(&call.core, &target, request, Some(host)).await;
     let answer = answer
         .map_err(|error| StatusError::new(Reason::ServiceUnavailable, format!("error trying to reach service: {}", error.message())))?;
     Ok(through.answer(&call.method, answer))

@@ -53,8 +53,8 @@ fn metadata(entry: &Entry) -> Value {
     if let Some(namespace) = entry.namespace() {
         metadata["namespace"] = namespace.into();
     }
-    if !entry.labels.is_empty() {
-        metadata["labels"] = json!(entry.labels);
+    for (key, value) in entry.labels() {
+        metadata["labels"][key] = value.into();
     }
     metadata
 }

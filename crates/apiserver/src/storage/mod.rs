@@ -68,6 +68,11 @@ impl Storage {
         self.layout.sealing.now().prepare().await
     }
 
+    /// Whether KMS plugins let objects be encrypted; `None` without any.
+    pub fn are_plugins_well(&self) -> Option<bool> {
+        self.layout.sealing.now().are_plugins_well()
+    }
+
     /// Goes on asking them, and takes new keys from the file whenever it has changed if `reloads`.
     pub async fn follow_keys(&self, reloads: bool) {
         self.layout.sealing.follow(reloads).await;
@@ -146,7 +151,10 @@ impl Layout {
             kv.key = [ROOT.as_bytes(), rest].concat().into();
         }
         // Nothing is there when only the key was asked for, or was deleted.
-        if let Some(resource) = self.form.resource(&kv.key).filter(|_| !kv.value.is_empty()) {
+        if kv.value.is_empty() {
+            return kv;
+        }
+        if let Some(resource) = self.form.resource(&kv.key) {
             match self.sealing.now().open(resource, &place, kv.value) {
                 Ok(value) => kv.value = value,
                 // One lost key shall not take the other resources along: whoever reads the object says what is wrong.

@@ -70,8 +70,10 @@ impl View {
     /// `has_form`: whether the resource can be sent so.
     pub fn negotiate(headers: &HeaderMap, query: &Query, has_form: impl Fn(Media, Shape) -> bool) -> Option<Self> {
         let accept = headers.get(ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("*/*");
-        let (media, shape) =
-            clauses(accept).filter_map(|clause| supported(clause, query)).find(|(media, shape)| has_form(*media, *shape))?;
+        let (media, shape) = match Media::parse(accept) {
+            Some(media) => Some((media, Shape::Object)).filter(|_| has_form(media, Shape::Object)),
+            None => clauses(accept).filter_map(|clause| supported(clause, query)).find(|(media, shape)| has_form(*media, *shape)),
+        }?;
         let encodings = headers.get(ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let gzip = encodings.split(',').any(|e| e.split(';').next().is_some_and(|name| name.trim() == "gzip"));
         Some(Self { media, shape, pretty: media == Media::Json && is_pretty(headers, query), gzip })

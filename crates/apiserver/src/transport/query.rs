@@ -43,7 +43,7 @@ impl Query {
 
 /// Decodes `%41`; `plus`: also `+` as a space. Bad escapes stay as they are, bad UTF-8 becomes U+FFFD.
 pub fn decode(text: &str, plus: bool) -> String {
-    if !text.contains(['%', '+']) {
+    if !text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
         return text.to_owned();
     }
     let bytes = text.as_bytes();

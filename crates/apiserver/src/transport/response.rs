@@ -14,6 +14,8 @@ const CACHE: (HeaderName, HeaderValue) = (http::header::CACHE_CONTROL, HeaderVal
 
 pub fn respond(code: u16, content_type: HeaderValue, body: impl Into<Body>) -> Response<Body> {
     let mut response = Response::new(body.into());
+    // Others follow: for the audit log, for fairness, the length.
+    response.headers_mut().reserve(6);
     *response.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response.headers_mut().insert(CACHE.0, CACHE.1);

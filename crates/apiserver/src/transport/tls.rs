@@ -137,10 +137,12 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
     } else {
         let mut http1 = hyper::server::conn::http1::Builder::new();
         http1.timer(TokioTimer::new()).pipeline_flush(true);
+        // A token of its own: it is looked at with every request, and all connections would share the lock of the server's.
+        let stop = core.stop.child_token();
         let mut connection = pin!(http1.serve_connection(io, service).with_upgrades());
         tokio::select! {
             ended = connection.as_mut() => return ended.map_err(|e| e.to_string()),
-            () = core.stop.cancelled() => connection.as_mut().graceful_shutdown(),
+            () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
         }
         connection.await.map_err(|e| e.to_string())
     }

@@ -3,7 +3,7 @@
 mod call;
 mod configured;
 mod mutating;
-mod review;
+pub mod review;
 mod validating;
 
 pub use call::Versioned;

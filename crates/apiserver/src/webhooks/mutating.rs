@@ -12,13 +12,15 @@ use super::configured::{Configured, Hook};
 use crate::Objects;
 use crate::admission::matching::{Equivalents, is_exempt};
 use crate::admission::{AdmissionRequest, Plugin};
+use crate::audit::Trail;
 use crate::auth::Authorizer;
 use crate::callouts::Callouts;
 use crate::metrics::admission::{ADMIT, Meters};
 use crate::pipeline::between;
 
 const NAME: &str = "MutatingAdmissionWebhook";
-const ANNOTATION: &str = "mutation.webhook.admission.k8s.io";
+const MUTATION: &str = "mutation.webhook.admission.k8s.io";
+const PATCH: &str = "patch.webhook.admission.k8s.io";
 
 pub struct Mutating(Configured, Meters);
 
@@ -68,9 +70,10 @@ impl Plugin for Mutating {
 impl Mutating {
     /// Asks one webhook and does what it wants.
     async fn step(&self, hook: &Hook, index: usize, request: &mut AdmissionRequest<'_>, versioned: Versioned) -> Result<(), StatusError> {
-        let key = format!("{ANNOTATION}/round_{}_index_{index}", u8::from(request.rounds.is_second()));
+        let place = format!("round_{}_index_{index}", u8::from(request.rounds.is_second()));
+        let key = format!("{MUTATION}/{place}");
         let started = base::clock::monotonic();
-        let changed = change(&self.0.callouts, hook, request, versioned).await;
+        let changed = change(&self.0.callouts, hook, &place, request, versioned).await;
         let took = started.elapsed();
         request.record.wait(took);
         self.1.webhook(&hook.name, ADMIT, request.operation, answered(hook, &changed), took);
@@ -92,7 +95,13 @@ impl Mutating {
 }
 
 /// Whether the object is another one now.
-async fn change(callouts: &Callouts, hook: &Hook, request: &mut AdmissionRequest<'_>, versioned: Versioned) -> Result<bool, Refusal> {
+async fn change(
+    callouts: &Callouts,
+    hook: &Hook,
+    place: &str,
+    request: &mut AdmissionRequest<'_>,
+    versioned: Versioned,
+) -> Result<bool, Refusal> {
     let answer = ask(hook, request, &versioned, true).await?;
     let Some(patch) = answer.patch.filter(|patch| patch.trim_ascii() != b"[]") else { return Ok(false) };
     let name = &hook.name;
@@ -102,6 +111,12 @@ async fn change(callouts: &Callouts, hook: &Hook, request: &mut AdmissionRequest
     };
     let failed = |cause: &dyn std::fmt::Display| StatusError::internal(format!("the patch of admission webhook {name:?}: {cause}"));
     let patched = kinds::patch::json_patch(&versioned.object, &patch).map_err(|error| failed(&error))?;
+    // A patch tells what is in the object: it is kept only where that is.
+    if request.record.trail().is_some_and(Trail::wants_request) {
+        let patch: Value = serde_json::from_slice(&patch).unwrap_or_default();
+        let note = json!({"configuration": hook.configuration, "webhook": name, "patch": patch, "patchType": "JSONPatch"});
+        request.record.annotate(format!("{PATCH}/{place}"), note.to_string());
+    }
     if patched == *versioned.object {
         return Ok(false);
     }

@@ -1,4 +1,4 @@
-"""PyPI's kubernetes forwards port 8080 of the pod `p`, and lists pods: port_forward.py URL CA_FILE."""
+"""The Python client forwards port 8080 of the pod `p`, and lists pods: port_forward.py URL CA_FILE."""
 
 import sys
 

@@ -160,6 +160,10 @@ async fn requests_go_on_in_the_callers_name() {
     assert_eq!(resources["resources"][0]["name"], "widgets");
     let (_, described) = server.ask(Method::GET, "/openapi/v3/apis/example.com/v1", Value::Null).await;
     assert!(described["paths"].is_object(), "{described}");
+    let (_, index) = server.ask(Method::GET, "/openapi/v3", Value::Null).await;
+    assert!(index["paths"]["apis/example.com/v1"].is_object(), "{index}");
+    let (_, described) = server.ask(Method::GET, "/openapi/v2", Value::Null).await;
+    assert!(described["definitions"]["com.example.v1.Widget"].is_object() && described["paths"]["/api/v1/pods"].is_object());
     let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
     let freshness = async || {
         let root = InProcessUser::new("root", &["system:masters"]);

@@ -77,7 +77,9 @@ impl Server {
     }
 }
 
+/// Events are there when their request is answered.
 fn to_file(options: &mut Options, folder: &Path) {
+    options.audit.log.mode = clap::ValueEnum::from_str("blocking", true).unwrap();
     options.audit.audit_log_path = Some(folder.join("audit.log"));
 }
 
@@ -212,4 +214,76 @@ async fn what_cannot_be_written_down_is_not_done() {
     let refused = server.send(Some("root"), Method::POST, MAPS, &[], json!({"metadata": {"name": "a"}})).await;
     assert_eq!(refused.status(), 500);
     assert!(String::from_utf8_lossy(refused.body()).contains("failed to store audit event"));
+}
+
+#[tokio::test]
+async fn no_request_waits_for_the_disk() {
+    // A pipe that nobody reads is a disk that hangs.
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&writer));
+    let server = server(|options, _| options.audit.audit_log_path = Some(path.clone().into())).await;
+    for index in 0..5 {
+        let map = json!({"metadata": {"name": format!("m{index}")}, "data": {"k": "v".repeat(100_000)}});
+        assert_eq!(server.send(Some("root"), Method::POST, MAPS, &[("content-type", "application/json")], map).await.status(), 201);
+    }
+    let read = move || std::io::BufRead::lines(std::io::BufReader::new(&mut reader)).take(10).map(Result::unwrap).last();
+    let last: Value = serde_json::from_str(&tokio::task::spawn_blocking(read).await.unwrap().unwrap()).unwrap();
+    assert_eq!(last["responseObject"]["metadata"]["name"], "m4", "nothing is lost");
+}
+
+#[tokio::test]
+async fn others_can_read_the_log() {
+    let server = server(to_file).await;
+    for path in [MAPS, SECRETS] {
+        server.send(Some("root"), Method::POST, path, &[("content-type", "application/json")], json!({"metadata": {"name": "a"}})).await;
+    }
+    let read = crate::server::python("read_back.py", &["audit", server.0.folder.path().join("audit.log").to_str().unwrap()]).await;
+    let expected = [
+        "RequestReceived RequestResponse root create configmaps False",
+        "ResponseComplete RequestResponse root create configmaps True",
+        "RequestReceived Metadata root create secrets False",
+        "ResponseComplete Metadata root create secrets False",
+    ];
+    assert_eq!(read.lines().collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn what_webhooks_and_policies_did_is_kept() {
+    let server = server(to_file).await;
+    let patch = json!([{"op": "add", "path": "/metadata/labels", "value": {"a": "b"}}]);
+    let mut answer = crate::webhooks::patch(patch.clone());
+    answer["auditAnnotations"] = json!({"why": "because"});
+    let (hook, _) = crate::webhooks::hook(move |path, _| if path == "/good" { answer.clone() } else { json!("nonsense") }).await;
+    let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps", "secrets"]}]);
+    let webhooks = ["good", "bad"].map(|name| {
+        let bundle = base64::engine::general_purpose::STANDARD.encode(&hook.ca_pem);
+        json!({"name": format!("{name}.example.com"), "sideEffects": "None", "admissionReviewVersions": ["v1"], "rules": rules,
+            "failurePolicy": "Ignore", "clientConfig": {"url": hook.url(&format!("/{name}")), "caBundle": bundle}})
+    });
+    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": "false", "message": "no"}],
+        "auditAnnotations": [{"key": "name", "valueExpression": "string(object.metadata.name)"}]});
+    let json = [("content-type", "application/json")];
+    for (resource, field, content) in [
+        ("mutatingwebhookconfigurations", "webhooks", json!(webhooks)),
+        ("validatingadmissionpolicies", "spec", policy),
+        ("validatingadmissionpolicybindings", "spec", json!({"policyName": "c", "validationActions": ["Audit"]})),
+    ] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
+        assert_eq!(
+            server.send(Some("root"), Method::POST, &path, &json, json!({"metadata": {"name": "c"}, field: content})).await.status(),
+            201
+        );
+        // A list waits for the cache.
+        server.send(Some("root"), Method::GET, &path, &[], Value::Null).await;
+    }
+    for (path, patch) in [(MAPS, patch), (SECRETS, Value::Null)] {
+        let made = server.send(Some("root"), Method::POST, path, &json, json!({"metadata": {"name": "a"}})).await;
+        let notes = server.events_of(&made)[1]["annotations"].clone();
+        let note = |key: &str| notes[key].as_str().map(|text| serde_json::from_str::<Value>(text).unwrap()).unwrap_or_default();
+        assert_eq!(note("mutation.webhook.admission.k8s.io/round_0_index_0")["mutated"], true, "{notes}");
+        assert_eq!(note("patch.webhook.admission.k8s.io/round_0_index_0")["patch"], patch, "{notes}");
+        assert_eq!(note("validation.policy.admission.k8s.io/validation_failure")[0]["message"], "no", "{notes}");
+        assert_eq!(notes["failed-open.mutation.webhook.admission.k8s.io/round_0_index_1"], "bad.example.com", "{notes}");
+        assert_eq!((&notes["good.example.com/why"], &notes["c/name"]), (&json!("because"), &json!("a")));
+    }
 }

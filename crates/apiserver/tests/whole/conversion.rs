@@ -45,7 +45,8 @@ fn convert(mut object: Value, wanted: &str) -> Value {
 async fn definition(converter: &Converter, stored: &str) -> Value {
     let version = |name: &str, fields: Value| {
         let spec = json!({"type": "object", "properties": fields});
-        json!({"name": name, "served": true, "storage": name == stored,
+        let selectable = json!([{"jsonPath": if name == "v1" { ".spec.host" } else { ".spec.address" }}]);
+        json!({"name": name, "served": true, "storage": name == stored, "selectableFields": selectable,
             "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}})
     };
     let versions = [
@@ -112,10 +113,27 @@ async fn versions_are_made_by_the_webhook() {
     let specs: Vec<&str> = list["items"].as_array().unwrap().iter().filter_map(|item| item["spec"]["address"].as_str()).collect();
     assert_eq!((specs, asked.load(Ordering::Relaxed) - before), (vec!["z:3", "y:2", "w:4"], 1));
 
+    // Each version has its own fields to select by, whichever is stored.
+    for (version, selector, expected) in [("v2", "spec.address=y:2", "b"), ("v1", "spec.host=w", "c"), ("v1", "spec.host=z", "a")] {
+        let (_, list) = send(&service, Method::GET, &format!("{}?fieldSelector={selector}", hosts(version)), Value::Null).await;
+        let names: Vec<_> = list["items"].as_array().unwrap().iter().map(|item| item["metadata"]["name"].as_str().unwrap()).collect();
+        assert_eq!(names, [expected], "{selector}");
+    }
+    let watch = Request::get(format!("{}?watch=true&fieldSelector=spec.host=w", hosts("v1"))).body(Full::<Bytes>::default()).unwrap();
+    let mut events = service.clone().oneshot(watch).await.unwrap().into_body();
+    for (change, expected) in [(None, ("ADDED", "c")), (Some(("b", "w:5")), ("ADDED", "b")), (Some(("c", "v:4")), ("DELETED", "c"))] {
+        if let Some((name, address)) = change {
+            send(&service, Method::PATCH, &format!("{}/{name}", hosts("v2")), json!({"spec": {"address": address}})).await;
+        }
+        let event: Value = serde_json::from_slice(&events.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap();
+        assert_eq!((event["type"].as_str().unwrap(), event["object"]["metadata"]["name"].as_str().unwrap()), expected);
+        assert_eq!(event["object"]["spec"]["host"], "w");
+    }
+
     let (code, refused) = send(&service, Method::POST, &hosts("v1"), json!({"metadata": {"name": "broken"}, "spec": {}})).await;
     let expected = "Internal error occurred: conversion webhook for example.com/v1, Kind=Host failed: no such address";
     assert_eq!((code, refused["message"].as_str()), (500, Some(expected)));
-    // Two, where a question came before the first connection was free again.
-    assert!(converter.connections() <= 2 && asked.load(Ordering::Relaxed) > 4, "connections are kept");
+    // More than one, where a question came before the first connection was free again.
+    assert!(converter.connections() <= 3 && asked.load(Ordering::Relaxed) > 8, "connections are kept");
     tasks.stop();
 }

@@ -146,3 +146,21 @@ async fn an_object_that_nobody_can_read_spoils_its_resource_alone() {
         assert_eq!(ask(http::Method::GET, all, json!(null)).await.0, if has_feature { 200 } else { 500 });
     }
 }
+
+#[tokio::test]
+async fn others_can_read_it_with_the_key() {
+    let (key, place) = ("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", "/registry/example.com/things/default/a");
+    for provider in ["aescbc", "aesgcm", "secretbox"] {
+        let server = crate::server::start_in(|options, folder| {
+            let file = options.encryption_provider_config.insert(folder.join("keys.yaml"));
+            write(file, &[&json!({provider: {"keys": [{"name": "one", "secret": key}]}}).to_string()]);
+        });
+        let server = server.await;
+        server.define_things(json!({"type": "string"})).await;
+        let thing = json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}, "spec": "hidden"});
+        assert_eq!(server.send(http::Method::POST, crate::server::THINGS, "application/json", thing).await.0, 201);
+        let engine: Arc<dyn Kv> = Arc::new(server.engine.clone());
+        let bytes: Vec<String> = stored(&engine, place).await.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(crate::server::python("read_back.py", &["open", place, key, &bytes.concat()]).await, format!("{provider} hidden\n"));
+    }
+}

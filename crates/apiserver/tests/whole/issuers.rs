@@ -259,7 +259,7 @@ async fn authorizers_of_a_file() {
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthorizationConfiguration",
             "authorizers": [
                 {"type": "Webhook", "name": "own", "webhook": {
-                    "timeout": "1s", "authorizedTTL": "1ms", "unauthorizedTTL": "1ms", "subjectAccessReviewVersion": "v1",
+                    "timeout": "1s", "cacheAuthorizedRequests": false, "unauthorizedTTL": "1ms", "subjectAccessReviewVersion": "v1",
                     "matchConditionSubjectAccessReviewVersion": "v1", "failurePolicy": failure,
                     "connectionInfo": {"type": "KubeConfigFile", "kubeConfigFile": "PLACE"},
                     "matchConditions": [{"expression": "has(request.resourceAttributes)"}, {"expression": "request.user == 'jo'"}],
@@ -281,9 +281,68 @@ async fn authorizers_of_a_file() {
     assert_eq!(server.get_as("jo", "/version").await.0, 200);
     assert!(asked.lock().iter().all(|review| review["spec"]["user"] == "jo" && review["apiVersion"] == "authorization.k8s.io/v1"));
     works.store(false, Ordering::Relaxed);
-    tokio::time::sleep(Duration::from_millis(5)).await;
     let (code, refused) = server.get_as("jo", MAPS).await;
     assert!(code == 403 && refused["message"].as_str().unwrap().contains("cannot be asked"), "{refused}");
+
+    // RBAC lets everybody see the version, unless a webhook that fails has the last word.
+    let folder = server.0.folder.path();
+    let strict = config("Deny").replace("has(request.resourceAttributes)", "true");
+    std::fs::write(folder.join("authorization.yaml"), strict.replace("PLACE", folder.join("rights.yaml").to_str().unwrap())).unwrap();
+    while server.get_as("jo", "/version").await.0 != 403 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(server.get_as("al", "/version").await.0, 200);
+}
+
+#[tokio::test]
+async fn all_or_nothing() {
+    for (mode, expected) in [("AlwaysAllow", 200), ("AlwaysDeny", 403)] {
+        let server = server(|options, _| options.auth.authorization_mode = vec![mode.into()]).await;
+        assert_eq!(server.get_as("jo", MAPS).await.0, expected);
+    }
+}
+
+#[tokio::test]
+async fn several_issuers_have_their_own_keys() {
+    let issuers = [Issuer::new().await, Issuer::new().await];
+    let jwt = [(&issuers[0], "one:", "controlplane"), (&issuers[1], "two:", "cluster")].map(|(issuer, prefix, egress)| {
+        json!({"issuer": {"url": issuer.url, "audiences": ["kubernetes"], "certificateAuthority": issuer.ca, "egressSelectorType": egress},
+            "claimMappings": {"username": {"claim": "sub", "prefix": prefix}}})
+    });
+    let (keys, tasks) = (issuers.each_ref().map(Issuer::signing), base::Tasks::new());
+    for issuer in &issuers {
+        issuer.start(&tasks).await;
+    }
+    let server = server(|options, folder| {
+        let config = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt});
+        std::fs::write(options.auth.authentication_config.insert(folder.join("authentication.yaml")), config.to_string()).unwrap();
+    })
+    .await;
+    let who = async |issuer: usize, key: usize| server.who(&issuers[issuer].token(&keys[key], json!({}))).await.map(|(name, _)| name);
+    assert_eq!((who(0, 0).await, who(1, 1).await, who(1, 0).await), (Ok("one:jo".into()), Ok("two:jo".into()), Err(401)));
+    tasks.stop();
+}
+
+#[tokio::test]
+async fn tokens_of_an_earlier_issuer_hold_with_its_key() {
+    let key = pki::PrivateKey::generate().unwrap();
+    for (is_named, has_key) in [(true, true), (true, false), (false, true)] {
+        let server = server(|options, folder| {
+            std::fs::write(folder.join("earlier.key"), key.to_pem()).unwrap();
+            options.auth.service_account_key_file = vec![folder.join("sa.key")];
+            options.auth.service_account_key_file.extend(has_key.then(|| folder.join("earlier.key")));
+            options.auth.service_account_issuer.extend(is_named.then(|| "https://earlier".into()));
+        })
+        .await;
+        let accounts = "/api/v1/namespaces/default/serviceaccounts";
+        let (_, account, _) = server.0.send(http::Method::POST, accounts, "application/json", json!({"metadata": {"name": "a"}})).await;
+        server.0.send(http::Method::GET, accounts, "", Value::Null).await;
+        let (name, now) = ("system:serviceaccount:default:a", base::clock::now().as_second());
+        let claims = json!({"iss": "https://earlier", "aud": ["https://earlier"], "sub": name, "iat": now, "nbf": now, "exp": now + 600,
+            "kubernetes.io": {"namespace": "default", "serviceaccount": {"name": "a", "uid": account["metadata"]["uid"]}}});
+        let token = SigningKey::new(&key).unwrap().sign(claims.to_string().as_bytes()).unwrap();
+        assert_eq!(server.who(&token).await.map(|(name, _)| name), if is_named && has_key { Ok(name.into()) } else { Err(401) });
+    }
 }
 
 #[test]

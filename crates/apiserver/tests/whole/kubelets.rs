@@ -289,15 +289,18 @@ async fn ports_are_forwarded_over_channels() {
     assert_eq!(setup.websocket(&format!("{POD}/portforward"), "v4.channel.k8s.io").await.err(), Some(400));
 }
 
-/// `pip install kubernetes`, and `OXIKUBE_PYTHON` names the Python that has it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PyPI's kubernetes in OXIKUBE_PYTHON"]
-async fn the_python_client_forwards_ports() {
+async fn the_python_client_works() {
     let setup = setup().await;
-    let python = std::env::var("OXIKUBE_PYTHON").unwrap_or_else(|_| "python3".to_owned());
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/port_forward.py");
     let (url, ca) = (format!("https://{}", setup.address), setup.folder.path().join("ca.crt"));
-    let said = tokio::process::Command::new(python).arg(script).arg(url).arg(ca).kill_on_drop(true).output().await.unwrap();
-    let errors = String::from_utf8_lossy(&said.stderr);
-    assert_eq!(String::from_utf8_lossy(&said.stdout), "HELLO None\nADDED p\n", "{errors}");
+    let run = async |script| crate::server::python(script, &[&url, ca.to_str().unwrap()]).await;
+    assert_eq!(run("port_forward.py").await, "HELLO None\nADDED p\n");
+    let expected = [
+        "PoolList {'size': 1}",
+        "{'replicas': 2}",
+        "422 Invalid value: \"object\": too large",
+        "MODIFIED {'size': 2}",
+        "DELETED {'size': 2}",
+    ];
+    assert_eq!(run("custom_objects.py").await.lines().collect::<Vec<_>>(), expected);
 }

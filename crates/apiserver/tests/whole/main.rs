@@ -9,6 +9,7 @@ mod conversion;
 mod crds;
 mod encryption;
 mod fairness;
+mod flags;
 mod formats;
 mod issuers;
 mod kubelets;

@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::server::{Running, start};
+use crate::server::{Running, THINGS, start};
 
 const REGISTRATION: &str = "/apis/admissionregistration.k8s.io/v1";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -127,4 +127,81 @@ async fn policies_change_what_is_written() {
     assert_eq!((code, &made["metadata"]["labels"]), (201, &json!({"by": "root", "a/b": "root-1"})), "{made}");
     let (_, made) = server.post(MAPS, map("b", json!({"plain": "1"}))).await;
     assert_eq!(made["metadata"]["labels"], json!({"by": "root"}));
+}
+
+#[tokio::test]
+async fn parameters_are_of_any_kind_and_any_number() {
+    let server = server().await;
+    server.0.define_things(json!({"type": "string"})).await;
+    let kind = json!({"apiVersion": "example.com/v1", "kind": "Thing"});
+    let wanted = json!({"selector": {"matchLabels": {"use": "yes"}}, "parameterNotFoundAction": "Deny"});
+    let mutation = json!({"expression": "Object{data: {params.metadata.name: variables.text}}"});
+    let spec = json!({"paramKind": kind, "reinvocationPolicy": "IfNeeded", "variables": [{"name": "text", "expression": "params.spec + '!'"}],
+        "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": mutation}]});
+    server.policy("mutatingadmission", "fill", spec, json!({"paramRef": wanted})).await;
+    let (_, refused) = server.post(MAPS, map("a", json!({}))).await;
+    assert!(refused["message"].as_str().unwrap().contains("no params found"), "{refused}");
+    for (name, used) in [("one", "yes"), ("two", "yes"), ("three", "no")] {
+        let metadata = json!({"name": name, "labels": {"use": used}});
+        server.make(THINGS, json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": metadata, "spec": name})).await;
+    }
+    let (_, made) = server.post(MAPS, map("a", json!({}))).await;
+    assert_eq!(made["data"], json!({"one": "one!", "two": "two!"}), "{made}");
+}
+
+/// What upstream asks of the drivers of devices, so that one on a node changes only what is of that node.
+#[tokio::test]
+async fn users_are_bound_to_their_nodes() {
+    let server = server().await;
+    let variables = [
+        ("own", "request.userInfo.extra[?'authentication.kubernetes.io/node-name'][0].orValue('')"),
+        ("named", "(request.operation == 'DELETE' ? oldObject : object).data.?node.orValue('')"),
+    ];
+    let validations = json!([{"expression": "variables.own != ''", "message": "of no node"},
+        {"expression": "variables.own == variables.named", "messageExpression": "'of ' + variables.own"}]);
+    let variables = variables.map(|(name, expression)| json!({"name": name, "expression": expression}));
+    let spec = json!({"variables": variables, "validations": validations});
+    server.policy("validatingadmission", "bound", spec, json!({"validationActions": ["Deny"]})).await;
+    for (node, expected) in [(None, "of no node"), (Some("two"), "of two"), (Some("one"), r#""node":"one""#)] {
+        let mut headers = vec![("content-type", "application/json"), ("impersonate-user", "jo"), ("impersonate-group", "system:masters")];
+        headers.extend(node.map(|node| ("impersonate-extra-authentication.kubernetes.io%2fnode-name", node)));
+        let (_, _, answer) = server.0.ask(Method::POST, MAPS, &headers, map("a", json!({"node": "one"})).to_string()).await;
+        assert!(String::from_utf8_lossy(&answer).contains(expected), "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn endless_work_is_ended_and_named() {
+    let server = server().await;
+    let endless = "lists.range(9000).all(a, lists.range(9000).all(b, lists.range(9000).all(c, a + b + c >= 0)))";
+    let spec = json!({"validations": [{"expression": endless}] });
+    server.policy("validatingadmission", "slow", spec, json!({"validationActions": ["Deny"]})).await;
+    let (_, refused) = server.post(MAPS, map("a", json!({}))).await;
+    let message = refused["message"].as_str().unwrap();
+    assert!(message.contains("ValidatingAdmissionPolicy 'slow'") && message.contains("cost"), "{message}");
+}
+
+#[tokio::test]
+async fn a_schema_of_3_mb_is_refused() {
+    let server = server().await;
+    let fields = (0..40_000).map(|index| (format!("f{index}"), json!({"type": "string", "description": "d".repeat(50)})));
+    let definition = crate::server::things(json!({"type": "object", "properties": Value::Object(fields.collect())}));
+    let (code, refused) = server.post(crate::server::DEFINITIONS, definition).await;
+    assert!(code == 413 && refused["message"].as_str().unwrap().contains("limit is 3145728"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_status_tells_of_fields_that_are_not_there() {
+    let server = server().await;
+    let spec = json!({"validations": [{"expression": "has(object.data)"}, {"expression": "object.nothing == 1"}]});
+    server.policy("validatingadmission", "typo", spec, json!({"validationActions": ["Warn"]})).await;
+    let warnings = loop {
+        let (_, policy, _) = server.send(Method::GET, &format!("{REGISTRATION}/validatingadmissionpolicies/typo"), "", Value::Null).await;
+        match policy["status"]["typeChecking"]["expressionWarnings"].as_array() {
+            Some(warnings) => break warnings.clone(),
+            None => tokio::task::yield_now().await,
+        }
+    };
+    assert_eq!((warnings.len(), &warnings[0]["fieldRef"]), (1, &json!("spec.validations[1].expression")));
+    assert!(warnings[0]["warning"].as_str().unwrap().contains("undefined field 'nothing'"), "{warnings:?}");
 }

@@ -69,3 +69,38 @@ impl Running {
         (code, serde_json::from_slice(&bytes).unwrap_or_default(), warnings)
     }
 }
+
+/// What a script of `tests/clients` prints. Debian's Python has its libraries after `scripts/deps test`; `OXIKUBE_PYTHON` names another one.
+pub async fn python(script: &str, arguments: &[&str]) -> String {
+    let python = std::env::var("OXIKUBE_PYTHON").unwrap_or_else(|_| "/usr/bin/python3".to_owned());
+    let script = format!("{}/tests/clients/{script}", env!("CARGO_MANIFEST_DIR"));
+    let mut command = tokio::process::Command::new(python);
+    // The servers are on this machine, whatever proxy it has.
+    for proxy in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"] {
+        command.env_remove(proxy);
+    }
+    let said = command.arg(script).args(arguments).kill_on_drop(true).output().await.unwrap();
+    assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
+    String::from_utf8(said.stdout).unwrap()
+}
+
+/// A CustomResourceDefinition of `things.example.com`.
+pub fn things(spec: serde_json::Value) -> serde_json::Value {
+    let schema = serde_json::json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}});
+    serde_json::json!({"metadata": {"name": "things.example.com"}, "spec": {"group": "example.com", "scope": "Namespaced",
+        "names": {"plural": "things", "kind": "Thing"}, "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}})
+}
+
+pub const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub const THINGS: &str = "/apis/example.com/v1/namespaces/default/things";
+
+impl Running {
+    /// Waits until things are served.
+    pub async fn define_things(&self, spec: serde_json::Value) {
+        let (code, answer, _) = self.send(Method::POST, DEFINITIONS, "application/json", things(spec)).await;
+        assert_eq!(code, 201, "{answer}");
+        while self.ask(Method::GET, THINGS, &[], "").await.0 != 200 {
+            tokio::task::yield_now().await;
+        }
+    }
+}

@@ -90,7 +90,7 @@ impl Server {
 /// What a webhook was asked, by its path.
 type Asked = Arc<Mutex<Vec<(String, Value)>>>;
 
-async fn hook(answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> (Hook, Asked) {
+pub async fn hook(answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> (Hook, Asked) {
     let asked = Asked::default();
     let seen = asked.clone();
     let answer: Arc<Answer> = Arc::new(move |path, review| {
@@ -105,7 +105,7 @@ async fn hook(answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) ->
     (Hook::start(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), &[], answer).await.unwrap(), asked)
 }
 
-fn patch(operations: Value) -> Value {
+pub fn patch(operations: Value) -> Value {
     let patch = base64::engine::general_purpose::STANDARD.encode(operations.to_string());
     json!({"allowed": true, "patchType": "JSONPatch", "patch": patch})
 }
@@ -151,7 +151,7 @@ async fn refuses_with_its_reason_for_every_operation() {
     );
     assert_eq!((&request(0)["userInfo"]["username"], &request(0)["options"]["kind"]), (&json!("root"), &json!("CreateOptions")));
     assert_eq!((&request(2)["object"]["data"]["a"], &request(2)["oldObject"]["data"]["a"]), (&json!("c"), &json!("b")));
-    assert_eq!((&request(2)["options"]["kind"], &request(3)["object"]), (&json!("PatchOptions"), &Value::Null));
+    assert_eq!((&request(2)["options"]["kind"], &request(3)["object"]), (&json!("UpdateOptions"), &Value::Null));
     assert_eq!((&request(3)["oldObject"]["data"]["a"], &request(4)["name"]), (&json!("c"), &json!("good")));
     assert_eq!(hook.connections(), 1, "the connection is kept");
 }
@@ -312,4 +312,55 @@ async fn a_service_is_found() {
     server.register(VALIDATING, "service", &hook, config).await;
     let (code, refused) = server.post(MAPS, map("a")).await;
     assert!(code == 400 && refused["message"].as_str().unwrap().ends_with("denied the request: by service"), "{refused}");
+}
+
+#[tokio::test]
+async fn streams_are_asked_about_and_configurations_change() {
+    let server = server().await;
+    let pods = "/api/v1/namespaces/default/pods";
+    server.post("/api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "default"}})).await;
+    server.send(Method::GET, "/api/v1/serviceaccounts", "", Value::Null).await;
+    assert_eq!(server.post(pods, json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}})).await.0, 201);
+    let (hook, asked) = hook(|_, _| json!({"allowed": false})).await;
+    server.register(VALIDATING, "no", &hook, json!({})).await;
+    let rules = json!([{"operations": ["CONNECT"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/exec"]}]);
+    let (path, change) = (format!("{REGISTRATION}/{VALIDATING}"), json!([{"op": "replace", "path": "/webhooks/0/rules", "value": rules}]));
+    assert_eq!(server.send(Method::PATCH, &format!("{path}/no"), "application/json-patch+json", change).await.0, 200);
+    server.send(Method::GET, &path, "", Value::Null).await;
+    assert_eq!(server.post(MAPS, map("a")).await.0, 201);
+    let (code, refused) = server.post(&format!("{pods}/p/exec?command=id&stdout=true"), Value::Null).await;
+    assert!(code == 400 && refused["message"].as_str().unwrap().contains("denied the request"), "{refused}");
+    let request = asked.lock().last().unwrap().1["request"].clone();
+    assert_eq!((&request["operation"], &request["object"]["kind"]), (&json!("CONNECT"), &json!("PodExecOptions")));
+    assert_eq!(request["object"]["command"], json!(["id"]));
+}
+
+#[tokio::test]
+async fn another_version_is_changed_and_comes_back() {
+    let server = server().await;
+    let (hook, _) = hook(|_, _| patch(json!([{"op": "add", "path": "/spec/targetCPUUtilizationPercentage", "value": 33}]))).await;
+    let rules = json!([{"operations": ["*"], "apiGroups": ["autoscaling"], "apiVersions": ["v1"], "resources": ["*"]}]);
+    server.register(MUTATING, "old", &hook, json!({"rules": rules})).await;
+    let target = json!({"kind": "Deployment", "name": "d", "apiVersion": "apps/v1"});
+    let scaler = json!({"metadata": {"name": "s"}, "spec": {"maxReplicas": 3, "scaleTargetRef": target}});
+    let (_, made) = server.post("/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers", scaler).await;
+    assert_eq!(made["spec"]["metrics"][0]["resource"]["target"]["averageUtilization"], 33, "{made}");
+}
+
+#[tokio::test]
+async fn an_expired_certificate_is_named() {
+    let server = server().await;
+    let then = base::clock::now() - Duration::from_secs(3600);
+    let authority = pki::Authority::create("ca", then).unwrap();
+    let leaf = pki::Leaf::server("hook", Vec::new(), vec![Ipv4Addr::LOCALHOST.into()]);
+    let (certificate, key) = authority.issue_for(&leaf, 600, then).unwrap();
+    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let bundle = base64::engine::general_purpose::STANDARD.encode(&authority.certificate_pem);
+    let config = json!({"clientConfig": {"url": format!("https://{}/", listener.local_addr().unwrap()), "caBundle": bundle}});
+    let serve = testkit::answers::accept(listener, &certificate, &key.to_pem(), Arc::new(|_, _| (500, Value::Null)), Arc::default());
+    server.0.tasks.spawn("test-webhook", serve.unwrap());
+    server.register(VALIDATING, "old", &hook(|_, _| Value::Null).await.0, config).await;
+    let (code, refused) = server.post(MAPS, map("a")).await;
+    let message = refused["message"].as_str().unwrap();
+    assert!(code == 500 && message.contains("old.example.com") && message.contains("x509: certificate has expired"), "{message}");
 }

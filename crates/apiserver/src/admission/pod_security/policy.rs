@@ -74,6 +74,9 @@ impl Policies {
     /// What the labels say, and the defaults where they say nothing. Labels that cannot be read count as the strictest level where pods are
     /// refused, and as none where they are only spoken of; validation does not let them in.
     pub fn of(labels: &BTreeMap<String, String>, defaults: Self) -> Self {
+        if !labels.keys().any(|key| key.starts_with(PREFIX)) {
+            return defaults;
+        }
         let label = |name: &str| labels.get(&format!("{PREFIX}{name}")).map(String::as_str);
         let mut policies = defaults;
         let levels = ["enforce", "audit", "warn"].map(|mode| label(mode).map(Level::parse));

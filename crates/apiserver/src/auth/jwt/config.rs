@@ -167,8 +167,12 @@ impl Issuer {
         {
             errors.invalid(&path.child("certificateAuthority"), "<omitted>", &error.to_string());
         }
-        if !self.egress_selector_type.is_empty() {
-            errors.forbidden(&path.child("egressSelectorType"), "there is no egress selector here");
+        if !matches!(self.egress_selector_type.as_str(), "" | "controlplane" | "cluster") {
+            errors.invalid(
+                &path.child("egressSelectorType"),
+                &self.egress_selector_type,
+                "egress selector must be either controlplane or cluster",
+            );
         }
     }
 }

@@ -13,8 +13,7 @@ use pki::jws;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::keys::Keys;
-use crate::callouts::{Callouts, Peer, Place, Trust};
+use super::keys::{Keys, Reach};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const LONGEST: usize = 1024 * 1024;
@@ -31,11 +30,9 @@ struct Source {
 
 pub struct Distributed {
     pub claim: String,
-    /// Authorities of those who tell, in PEM; none: the machine's.
-    pub authorities: Option<String>,
+    pub reach: Reach,
     pub audiences: Vec<String>,
     pub methods: Vec<String>,
-    pub callouts: Arc<Callouts>,
     /// By issuer.
     pub keys: Mutex<HashMap<String, Arc<Keys>>>,
 }
@@ -61,14 +58,11 @@ impl Distributed {
     }
 
     async fn ask(&self, source: &Source, tasks: &base::Tasks) -> Result<Value, String> {
-        let (place, path) = Place::of_url(&source.endpoint)?;
-        let trust = Trust::of(self.authorities.as_deref().map(str::as_bytes));
-        let remote = self.callouts.remote(&Peer { place, trust, identity: None }).map_err(|error| error.0)?;
+        let (remote, path) = self.reach.remote(&source.endpoint)?;
         let authorization = (!source.access_token.is_empty())
             .then(|| HeaderValue::from_str(&format!("Bearer {}", source.access_token)))
             .transpose()
             .map_err(|_| "the access token has letters that no header can have".to_owned())?;
-        let path = if path.starts_with('/') { path } else { format!("/{path}") };
         let answer = remote.get(&path, "*/*", authorization, LIMIT, LONGEST).await.map_err(|error| error.0)?;
         let token = std::str::from_utf8(&answer).map_err(|_| "the answer is no token")?.trim();
         let issuer = jws::peek_claims(token).ok_or("the answer is no token")?["iss"].as_str().unwrap_or_default().to_owned();
@@ -87,7 +81,7 @@ impl Distributed {
         if known.len() >= MOST_ISSUERS {
             return Err(format!("{issuer} is one issuer too many"));
         }
-        let keys = Arc::new(Keys::new(issuer, None, self.authorities.as_deref(), &self.callouts));
+        let keys = Arc::new(Keys::new(issuer, None, self.reach.clone()));
         known.insert(issuer.to_owned(), keys.clone());
         let followed = keys.clone();
         tasks.spawn("apiserver-issuer-keys", async move { followed.follow().await });

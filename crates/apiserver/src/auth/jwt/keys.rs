@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::callouts::{Callouts, Peer, Place, Trust};
+use crate::callouts::{Callouts, Peer, Place, Remote, Trust};
 
 /// Limits of one document.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -79,32 +79,49 @@ struct Header {
     kid: String,
 }
 
+/// How the servers of an issuer are reached.
+#[derive(Clone)]
+pub struct Reach {
+    pub trust: Trust,
+    /// By the egress selector `cluster`.
+    pub is_inside: bool,
+    pub callouts: Arc<Callouts>,
+}
+
+impl Reach {
+    /// The server of a URL, and the path there.
+    pub fn remote(&self, url: &str) -> Result<(Arc<Remote>, String), String> {
+        let (place, path) = match Place::of_url(url)? {
+            (Place::Host { host, port }, path) if self.is_inside => (Place::Inside { host, port }, path),
+            found => found,
+        };
+        let remote = self.callouts.remote(&Peer { place, trust: self.trust.clone(), identity: None }).map_err(|error| error.0)?;
+        Ok((remote, if path.starts_with('/') { path } else { format!("/{path}") }))
+    }
+}
+
 pub struct Keys {
     issuer: String,
     /// Of the discovery document.
     url: String,
-    trust: Trust,
-    callouts: Arc<Callouts>,
+    reach: Reach,
     known: watch::Sender<Known>,
     wanted: Notify,
 }
 
 impl Keys {
-    pub fn new(issuer: &str, discovery: Option<&str>, authorities: Option<&str>, callouts: &Arc<Callouts>) -> Self {
+    pub fn new(issuer: &str, discovery: Option<&str>, reach: Reach) -> Self {
         Self {
             issuer: issuer.to_owned(),
             url: discovery.map_or_else(|| format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')), str::to_owned),
-            trust: Trust::of(authorities.map(str::as_bytes)),
-            callouts: callouts.clone(),
+            reach,
             known: watch::Sender::default(),
             wanted: Notify::new(),
         }
     }
 
     async fn get<T: serde::de::DeserializeOwned>(&self, url: &str) -> Result<T, String> {
-        let (place, path) = Place::of_url(url)?;
-        let remote = self.callouts.remote(&Peer { place, trust: self.trust.clone(), identity: None }).map_err(|error| error.0)?;
-        let path = if path.starts_with('/') { path } else { format!("/{path}") };
+        let (remote, path) = self.reach.remote(url)?;
         let bytes = remote.get(&path, "application/json", None, LIMIT, LONGEST).await.map_err(|error| error.0)?;
         serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))
     }

@@ -20,7 +20,7 @@ use self::keys::Keys;
 use self::mapping::Mapping;
 use super::options::OidcOptions;
 use super::{AuthError, AuthOptions, UserInfo};
-use crate::callouts::Callouts;
+use crate::callouts::{Callouts, Trust};
 use crate::options::file::{self, Living};
 
 const FLAG: &str = "--authentication-config";
@@ -153,26 +153,21 @@ impl Said {
         let mut issuers = Vec::new();
         for (index, authenticator) in configuration.jwt.iter().enumerate() {
             let Some(mapping) = authenticator.mapping(&api::Path::new("jwt").index(index), &mut errors) else { continue };
-            let config::Issuer { url, discovery_url, certificate_authority, audiences, .. } = &authenticator.issuer;
-            let authorities = Some(certificate_authority.clone()).filter(|pem| !pem.is_empty());
+            let config::Issuer { url, discovery_url, certificate_authority, audiences, egress_selector_type, .. } = &authenticator.issuer;
+            let trust = Trust::of(Some(certificate_authority.as_bytes()).filter(|pem| !pem.is_empty()));
+            let reach = keys::Reach { trust, is_inside: egress_selector_type == "cluster", callouts: callouts.clone() };
             let distributed = mapping.groups_claim().map(|claim| Distributed {
                 claim: claim.to_owned(),
-                authorities: authorities.clone(),
+                reach: reach.clone(),
                 audiences: audiences.clone(),
                 methods: methods.to_vec(),
-                callouts: callouts.clone(),
                 keys: Mutex::default(),
             });
             issuers.push(Issuer {
                 url: url.clone(),
                 audiences: audiences.clone(),
                 methods: methods.to_vec(),
-                keys: Arc::new(Keys::new(
-                    url,
-                    Some(discovery_url.as_str()).filter(|url| !url.is_empty()),
-                    authorities.as_deref(),
-                    callouts,
-                )),
+                keys: Arc::new(Keys::new(url, Some(discovery_url.as_str()).filter(|url| !url.is_empty()), reach)),
                 mapping,
                 distributed,
             });

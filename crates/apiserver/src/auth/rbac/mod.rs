@@ -22,19 +22,28 @@ pub use index::{Index, aggregated};
 
 use super::{Attributes, Authorizer, Decision};
 use crate::Objects;
+use crate::cache::Collection;
 
 /// The revisions of the four kinds that an index was made of.
 type Version = [i64; 4];
 
 pub struct Rbac {
     objects: Objects,
+    kinds: [Option<Arc<Collection>>; 4],
     current: RwLock<(Version, Arc<Index>)>,
     building: Mutex<()>,
 }
 
 impl Rbac {
     pub fn new(objects: Objects) -> Self {
-        Self { objects, current: RwLock::new(([-1; 4], Arc::default())), building: Mutex::new(()) }
+        let kinds = [
+            objects.collection::<ClusterRole>(),
+            objects.collection::<Role>(),
+            objects.collection::<ClusterRoleBinding>(),
+            objects.collection::<RoleBinding>(),
+        ];
+        let kinds = kinds.map(Option::<&_>::cloned);
+        Self { objects, kinds, current: RwLock::new(([-1; 4], Arc::default())), building: Mutex::new(()) }
     }
 
     pub fn objects(&self) -> &Objects {
@@ -42,12 +51,7 @@ impl Rbac {
     }
 
     fn version(&self) -> Version {
-        [
-            self.objects.changed::<ClusterRole>(),
-            self.objects.changed::<Role>(),
-            self.objects.changed::<ClusterRoleBinding>(),
-            self.objects.changed::<RoleBinding>(),
-        ]
+        self.kinds.each_ref().map(|kind| kind.as_ref().map_or(0, |collection| collection.changed()))
     }
 
     /// The index of what the cache holds now. Whoever first sees a change makes the new one; others wait for it.

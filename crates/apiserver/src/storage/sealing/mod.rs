@@ -12,6 +12,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 
+use self::cipher::Cipher;
 use self::config::{By, Configuration, GroupResource, Way, group_resource};
 use self::plugin::Plugin;
 use crate::options::file::{self, Living};
@@ -99,7 +100,7 @@ impl Sealing {
             let Some(sealed) = stored.strip_prefix(way.prefix.as_bytes()) else { continue };
             let opened = match &way.by {
                 By::Nothing => continue,
-                By::Key(cipher) => cipher.open(place, sealed),
+                By::Key(cipher) => cipher.open(place, sealed).filter(|value| !matches!(cipher, Cipher::Cbc(_)) || is_object(value)),
                 By::Plugin(plugin) => plugin.open(place, sealed),
             };
             if let Some(value) = opened {
@@ -143,6 +144,11 @@ impl Sealing {
         self.plugins().next().is_some()
     }
 
+    /// Whether all plugins have answered lately; `None` without any.
+    pub fn are_plugins_well(&self) -> Option<bool> {
+        self.has_plugins().then(|| self.plugins().all(|plugin| plugin.is_well()))
+    }
+
     /// Waits until every plugin has given what new objects are encrypted by.
     pub async fn prepare(&self) -> Result<(), String> {
         for plugin in self.plugins() {
@@ -156,6 +162,11 @@ impl Sealing {
         futures::future::join_all(self.plugins().map(|plugin| plugin.follow())).await;
         std::future::pending().await
     }
+}
+
+/// In JSON, protobuf or CBOR. CBC has no seal: one wrong key in 256 leaves bytes whose padding looks right.
+fn is_object(value: &[u8]) -> bool {
+    [&b"{\""[..], b"k8s\0", b"\xd9\xd9\xf7"].iter().any(|begin| value.starts_with(begin))
 }
 
 /// Provider, version and key: `aescbc:v1:key1`.
@@ -225,6 +236,7 @@ mod tests {
         parse(json!([{"resources": resources, "providers": providers}])).unwrap()
     }
 
+    const OBJECT: &str = r#"{"kind":"Secret"}"#;
     const SECRETS: (&str, &str) = ("", "secrets");
     const PLACE: &[u8] = b"/registry/secrets/default/a";
     const STORED: [u8; 32] = [
@@ -246,9 +258,9 @@ mod tests {
         assert_eq!(sealing.open(SECRETS, PLACE, stored_by_upstream()).unwrap(), r#"{"kind":"Secret"}"#);
         for kind in ["aescbc", "aesgcm"] {
             let sealing = of(&["secrets"], &[provider(kind, "k", KEY), json!({"identity": {}})]);
-            let stored = sealing.seal(SECRETS, PLACE, "hidden".into()).unwrap();
+            let stored = sealing.seal(SECRETS, PLACE, OBJECT.into()).unwrap();
             assert!(stored.starts_with(format!("k8s:enc:{kind}:v1:k:").as_bytes()));
-            assert_eq!(sealing.open(SECRETS, PLACE, stored).unwrap(), "hidden");
+            assert_eq!(sealing.open(SECRETS, PLACE, stored).unwrap(), OBJECT);
         }
         assert_eq!(sealing.seal(("", "configmaps"), PLACE, "open".into()).unwrap(), "open", "of no rule");
         assert_eq!(sealing.open(SECRETS, PLACE, "{}".into()).unwrap(), "{}", "from before");
@@ -259,17 +271,17 @@ mod tests {
     #[test]
     fn keys_are_replaced_one_after_the_other() {
         let old = of(&["secrets"], &[provider("aescbc", "key1", KEY)]);
-        let stored = old.seal(SECRETS, PLACE, "a".into()).unwrap();
+        let stored = old.seal(SECRETS, PLACE, OBJECT.into()).unwrap();
         assert!(!old.is_stale(SECRETS, &stored) && old.is_stale(SECRETS, b"a"));
         let both = of(&["secrets"], &[provider("aesgcm", "key2", OTHER), provider("aescbc", "key1", KEY)]);
-        assert_eq!((both.open(SECRETS, PLACE, stored.clone()).unwrap(), both.is_stale(SECRETS, &stored)), ("a".into(), true));
+        assert_eq!((both.open(SECRETS, PLACE, stored.clone()).unwrap(), both.is_stale(SECRETS, &stored)), (OBJECT.into(), true));
         let plain = of(&["secrets"], &[json!({"identity": {}}), provider("aescbc", "key1", KEY)]);
-        assert_eq!((plain.open(SECRETS, PLACE, stored.clone()).unwrap(), plain.is_stale(SECRETS, &stored)), ("a".into(), true));
-        assert_eq!(plain.seal(SECRETS, PLACE, "a".into()).unwrap(), "a");
+        assert_eq!((plain.open(SECRETS, PLACE, stored.clone()).unwrap(), plain.is_stale(SECRETS, &stored)), (OBJECT.into(), true));
+        assert_eq!(plain.seal(SECRETS, PLACE, OBJECT.into()).unwrap(), OBJECT);
         let same_name = of(&["secrets"], &[provider("aescbc", "key1", OTHER), provider("aescbc", "key1", KEY)]);
-        assert_eq!(same_name.open(SECRETS, PLACE, stored.clone()).unwrap(), "a");
+        assert_eq!(same_name.open(SECRETS, PLACE, stored.clone()).unwrap(), OBJECT);
         let wrong = of(&["secrets"], &[provider("aesgcm", "key1", OTHER)]);
-        let sealed = of(&["secrets"], &[provider("aesgcm", "key1", KEY)]).seal(SECRETS, PLACE, "a".into()).unwrap();
+        let sealed = of(&["secrets"], &[provider("aesgcm", "key1", KEY)]).seal(SECRETS, PLACE, OBJECT.into()).unwrap();
         assert_eq!(wrong.open(SECRETS, PLACE, sealed), Err(SealError::WrongKey("aesgcm:v1:key1".into())));
         assert_eq!(wrong.open(SECRETS, PLACE, stored.clone()), Err(SealError::NoKey("aescbc:v1:key1".into())));
         assert_eq!(Sealing::default().open(SECRETS, PLACE, stored), Err(SealError::NoKey("aescbc:v1:key1".into())));
@@ -325,5 +337,14 @@ mod tests {
         check(kms(json!({"endpoint": "tcp://a"})), "kms.endpoint: Invalid value");
         check(kms(json!({"timeout": "0"})), "positive");
         check(json!({"resources": ["secrets"], "providers": [{"rot13": {}}]}), "unknown field `rot13`");
+    }
+
+    #[test]
+    fn no_wrong_key_passes_for_the_right_one() {
+        let [right, wrong] = [KEY, OTHER].map(|secret| of(&["secrets"], &[provider("aescbc", "key1", secret)]));
+        for _ in 0..2_000 {
+            let stored = right.seal(SECRETS, PLACE, OBJECT.into()).unwrap();
+            assert_eq!(wrong.open(SECRETS, PLACE, stored), Err(SealError::WrongKey("aescbc:v1:key1".into())));
+        }
     }
 }

@@ -196,6 +196,10 @@ impl Plugin {
         }
     }
 
+    pub fn is_well(&self) -> bool {
+        self.own.read().as_ref().is_some_and(|own| clock::monotonic() < own.until)
+    }
+
     /// An error says why nothing can be encrypted now.
     pub fn seal(&self, place: &[u8], plain: &[u8]) -> Result<Vec<u8>, String> {
         let own = self.own.read().clone().filter(|own| clock::monotonic() < own.until);
@@ -308,5 +312,36 @@ pub mod tests {
         let mut key = [0; SEED];
         seed.expand(&[&hex("f0f1f2f3f4f5f6f7f8f9")], Length).unwrap().fill(&mut key).unwrap();
         assert_eq!(key.to_vec(), hex("3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf"));
+    }
+
+    #[tokio::test]
+    async fn a_server_reads_what_another_one_sealed() {
+        use store::Kv;
+        let (folder, tasks) = (tempfile::tempdir().unwrap(), base::Tasks::new());
+        let (socket, file) = (folder.path().join("kms.sock"), folder.path().join("keys.json"));
+        let served = serve(&socket, Arc::new(Mutex::new("one".to_owned())));
+        let kms = serde_json::json!({"kms": {"apiVersion": "v2", "name": "p", "endpoint": format!("unix://{}", socket.display())}});
+        let resources = serde_json::json!([{"resources": ["secrets"], "providers": [kms]}]);
+        let keys =
+            serde_json::json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources});
+        std::fs::write(&file, keys.to_string()).unwrap();
+        let engine = Arc::new(store::Engine::in_memory(store::EngineOptions::default(), &tasks));
+        let start = async || {
+            let options = crate::Options { encryption_provider_config: Some(file.clone()), ..crate::Options::default() };
+            let server = crate::ApiServer::for_tests(options, engine.clone()).unwrap();
+            server.start(&tasks).await.unwrap();
+            client::in_process(server.service(), client::InProcessUser::new("root", &["system:masters"]))
+        };
+        let secrets = |client| kube::Api::<api::core::v1::Secret>::namespaced(client, "default");
+        let secret = serde_json::from_value(serde_json::json!({"metadata": {"name": "a"}, "stringData": {"a": "hidden"}})).unwrap();
+        let made = secrets(start().await).create(&kube::api::PostParams::default(), &secret).await.unwrap();
+        let stored = engine.range(store::RangeRequest::new(store::KeyRange::one("/registry/secrets/default/a"))).await.unwrap();
+        assert!(stored.kvs[0].value.starts_with(b"k8s:enc:kms:v2:p:"));
+        let other = start().await;
+        assert_eq!(secrets(other.clone()).get("a").await.unwrap(), made);
+        let check = http::Request::get("/readyz/kms-providers").body(Vec::new()).unwrap();
+        assert_eq!(other.request_text(check).await.unwrap(), "ok");
+        tasks.stop();
+        served.abort();
     }
 }
