@@ -25,6 +25,7 @@ use kube::{Client, Error, Resource, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::decoded::Shared;
 use crate::erased::{AnyArc, Decoder};
 use crate::events;
 
@@ -219,22 +220,35 @@ impl Api<ServiceAccount> {
 }
 
 /// What is worth knowing of an object that was just written: to read a whole pod takes longer than to write one.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug)]
 pub struct Receipt {
     pub name: String,
-    resource_version: String,
+    revision: u64,
 }
 
 impl Receipt {
     pub fn revision(&self) -> u64 {
-        self.resource_version.parse().unwrap_or(0)
+        self.revision
     }
-}
 
-#[derive(Deserialize)]
-struct Receipted {
-    metadata: Receipt,
+    /// Reads no further than it must.
+    fn of(json: &[u8]) -> Option<Self> {
+        let (mut name, mut version) = (None, None);
+        codec::Cursor::of(json)?.fields(|from, field| {
+            if field != "metadata" {
+                return from.skip();
+            }
+            from.fields(|from, field| {
+                match &*field {
+                    "name" => name = Some(from.text()?),
+                    "resourceVersion" => version = Some(from.text()?),
+                    _ => from.skip()?,
+                }
+                (name.is_none() || version.is_none()).then_some(())
+            })
+        });
+        Some(Self { name: name?.into_owned(), revision: version?.parse().unwrap_or(0) })
+    }
 }
 
 /// A list whose items are still text.
@@ -290,13 +304,14 @@ impl Collection {
         decoder: Decoder,
     ) -> BoxFuture<'static, Result<BoxStream<'static, Result<WatchEvent<AnyArc>>>>> {
         let request = if self.is_partial { self.requests.watch_metadata(params, revision) } else { self.requests.watch(params, revision) };
-        let client = self.client.clone();
+        let selectors = [&params.field_selector, &params.label_selector].map(|selector| selector.as_deref().unwrap_or_default());
+        let (client, decoder) = (self.client.clone(), Shared::of(decoder, &[self.url(), selectors[0], selectors[1]].join("?")));
         async move { Ok(events::read(send(&client, request).await?.into_body(), decoder)) }.boxed()
     }
 
     async fn receipt(&self, request: Requested) -> Result<Receipt> {
-        let answer: Receipted = serde_json::from_slice(&self.answer(request).await?).map_err(Error::SerdeError)?;
-        Ok(answer.metadata)
+        let nameless = || Error::SerdeError(serde::de::Error::custom("the server's answer is no object with a name and a version"));
+        Receipt::of(&self.answer(request).await?).ok_or_else(nameless)
     }
 
     fn answer(&self, request: Requested) -> BoxFuture<'static, Result<Bytes>> {

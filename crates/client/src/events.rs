@@ -14,8 +14,8 @@ use kube::{Error, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::decoded;
-use crate::erased::{AnyArc, Decoder};
+use crate::decoded::Shared;
+use crate::erased::AnyArc;
 
 #[derive(Deserialize)]
 struct RawEvent<'a> {
@@ -34,15 +34,15 @@ const BEGINNINGS: [(&str, Made); 3] = [
 ];
 
 /// Ends with the body; a connection that was cut ends it too, as the caller goes on from the last revision either way.
-pub fn read(body: Body, decoder: Decoder) -> BoxStream<'static, Result<WatchEvent<AnyArc>>> {
-    lines(body).map(move |line| parse(&line?, decoder)).boxed()
+pub fn read(body: Body, decoder: Shared) -> BoxStream<'static, Result<WatchEvent<AnyArc>>> {
+    lines(body).map(move |line| parse(&line?, &decoder)).boxed()
 }
 
-fn parse(line: &[u8], decoder: Decoder) -> Result<WatchEvent<AnyArc>> {
+fn parse(line: &[u8], decoder: &Shared) -> Result<WatchEvent<AnyArc>> {
     // As servers write it the object is found without looking through its text. One that does not fit is looked at again below.
     let event = BEGINNINGS.iter().find_map(|(beginning, event)| {
         let json = line.strip_prefix(beginning.as_bytes())?.trim_ascii_end().strip_suffix(b"}")?;
-        Some(event(decoded::shared(json, decoder).ok()?))
+        Some(event(decoder.decode(json).ok()?))
     });
     if let Some(event) = event {
         return Ok(event);
@@ -52,7 +52,7 @@ fn parse(line: &[u8], decoder: Decoder) -> Result<WatchEvent<AnyArc>> {
         return Err(serde_json::from_slice::<Status>(line).map_or_else(Error::SerdeError, |status| Error::Api(status.boxed())));
     };
     let json = event.object.get().as_bytes();
-    let object = || decoded::shared(json, decoder).map_err(Error::SerdeError);
+    let object = || decoder.decode(json).map_err(Error::SerdeError);
     Ok(match event.kind {
         "ADDED" => WatchEvent::Added(object()?),
         "MODIFIED" => WatchEvent::Modified(object()?),
@@ -96,7 +96,7 @@ impl Chunks {
 
     fn line(&mut self) -> Option<Bytes> {
         loop {
-            let Some(end) = self.chunk.iter().position(|&byte| byte == b'\n') else {
+            let Some(end) = memchr::memchr(b'\n', &self.chunk) else {
                 self.begun.extend_from_slice(&self.chunk);
                 self.chunk.clear();
                 return None;
@@ -133,6 +133,10 @@ fn is_cut_off(error: &kube::Error) -> bool {
 mod tests {
     use super::*;
 
+    fn pods() -> Shared {
+        Shared::of(crate::erased::Decoder::of::<api::core::v1::Pod>(), "events")
+    }
+
     fn check(chunks: &[&'static str], expected: &[&str]) {
         let (mut state, mut lines) = (Chunks::default(), Vec::new());
         for chunk in chunks {
@@ -154,7 +158,7 @@ mod tests {
     #[test]
     fn events_are_read_however_they_are_written() {
         let check = |line: &str| {
-            let event = parse(line.as_bytes(), Decoder::of::<api::core::v1::Pod>()).expect("an event");
+            let event = parse(line.as_bytes(), &pods()).expect("an event");
             assert!(matches!(event, WatchEvent::Deleted(pod) if pod.meta().name.as_deref() == Some("a")), "{line}");
         };
         check(r#"{"type":"DELETED","object":{"metadata":{"name":"a"}}}"#);
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn a_status_alone_is_an_error() {
         let line = br#"{"kind":"Status","apiVersion":"v1","status":"Failure","message":"gone","reason":"Expired","code":410}"#;
-        let error = parse(line, Decoder::of::<api::core::v1::Pod>()).expect_err("an error");
+        let error = parse(line, &pods()).expect_err("an error");
         assert!(matches!(error, Error::Api(status) if status.code == 410));
     }
 }

@@ -88,7 +88,8 @@ struct Registry {
     whole: Mutex<HashMap<TypeId, Arc<Shared>>>,
     /// Of selections, which end with their last user.
     selected: Mutex<HashMap<(TypeId, Selection), Weak<Shared>>>,
-    trims: Mutex<HashMap<TypeId, Trim>>,
+    /// By the type that is kept, with the type that is read.
+    trims: Mutex<HashMap<TypeId, (Decoder, Trim)>>,
 }
 
 /// Drops what nobody reads.
@@ -107,7 +108,7 @@ impl Informers {
     /// Drops fields that this component does not read before objects enter a cache. Call it before the first use of the type. Managed fields are
     /// always dropped.
     pub fn trimmed<K: Object>(&self, trim: fn(&mut K)) -> &Self {
-        self.kept_as::<K>(Arc::new(move |object| {
+        self.kept_as::<K, K>(Arc::new(move |object| {
             // Another informer of the process may hold the same object.
             let mut object = Arc::unwrap_or_clone(typed::<K>(object));
             trim(&mut object);
@@ -117,7 +118,7 @@ impl Informers {
 
     /// The same for large types of which little is kept: only that is copied. `None`: the object stays as it is.
     pub fn condensed<K: Object>(&self, condense: fn(&K) -> Option<K>) -> &Self {
-        self.kept_as::<K>(Arc::new(move |object| {
+        self.kept_as::<K, K>(Arc::new(move |object| {
             let object = typed::<K>(object);
             match condense(&object) {
                 Some(own) => Arc::new(own),
@@ -126,8 +127,13 @@ impl Informers {
         }))
     }
 
-    fn kept_as<K: Object>(&self, trim: Trim) -> &Self {
-        self.shared.trims.lock().insert(TypeId::of::<K>(), trim);
+    /// The same where what is kept has a type of its own. The whole is still read once for all informers of the process.
+    pub fn derived<W: Object, K: Object>(&self, derive: fn(&W) -> K) -> &Self {
+        self.kept_as::<W, K>(Arc::new(move |whole| Arc::new(derive(&typed::<W>(whole)))))
+    }
+
+    fn kept_as<W: Object, K: Object>(&self, trim: Trim) -> &Self {
+        self.shared.trims.lock().insert(TypeId::of::<K>(), (Decoder::of::<W>(), trim));
         self
     }
 
@@ -152,9 +158,9 @@ impl Informers {
     }
 
     fn start<K: Object<DynamicType = ()>>(&self, selection: Selection) -> Arc<Shared> {
-        let trim = self.shared.trims.lock().get(&TypeId::of::<K>()).cloned();
+        let (decoder, trim) = self.shared.trims.lock().get(&TypeId::of::<K>()).cloned().unzip();
         let api = Api::<K>::all(self.shared.client.clone());
-        Shared::start(api.collection().clone(), Decoder::of::<K>(), selection, trim, &self.shared.tasks)
+        Shared::start(api.collection().clone(), decoder.unwrap_or_else(Decoder::of::<K>), selection, trim, &self.shared.tasks)
     }
 }
 

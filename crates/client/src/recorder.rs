@@ -6,11 +6,12 @@ use api::core::v1::{Event, EventSource, ObjectReference};
 use api::meta::v1::{MicroTime, ObjectMeta, Time};
 use base::Tasks;
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::{Api, Client, Error};
+use kube::{Client, Error};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::correlate::{Correlator, Occurrence, Outcome};
+use crate::api::Api;
 
 /// Events that may wait to be written; more are dropped.
 const QUEUE: usize = 1000;
@@ -125,7 +126,7 @@ impl Writer {
             }
         }
         let event = self.event(outcome, namespace);
-        events.create(&PostParams::default(), &event).await?;
+        events.create_briefly(&PostParams::default(), &event).await?;
         Ok(event.metadata.name.unwrap_or_default())
     }
 
@@ -159,7 +160,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_second_time_an_event_is_counted() {
-        let event = serde_json::json!({"kind": "Event", "apiVersion": "v1", "metadata": {"name": "e"}, "involvedObject": {}}).to_string();
+        let event = serde_json::json!({"kind": "Event", "apiVersion": "v1", "metadata": {"name": "e", "resourceVersion": "1"}, "involvedObject": {}}).to_string();
         let script = Script::new([event.clone(), event]);
         let recorder = Recorder::new(script.client(), "deployment-controller", "");
         let web = ObjectReference {

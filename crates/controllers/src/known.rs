@@ -1,21 +1,126 @@
-//! What the controllers do not read is not kept in memory. A typed Pod costs about 50 KB; what is left of it here about two. Objects that controllers
-//! write back as a whole (ReplicaSets, Deployments, ...) must stay whole.
+//! What controllers know of a pod. What they do not read is not kept: a whole one takes about 20 KB, this about 3. Objects that controllers write back as
+//! a whole (ReplicaSets, Deployments, ...) stay whole.
+
+use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Deref;
+use std::sync::Arc;
 
 use api::core::v1::{
-    Container, ContainerState, ContainerStateTerminated, ContainerStatus, Node, Pod, PodSpec, PodStatus, ResourceRequirements,
+    Affinity, Container, ContainerStatus, Node, Pod, PodCondition, PodExtendedResourceClaimStatus, PodIP, PodResourceClaim,
+    PodResourceClaimStatus, PodSchedulingGroup, PodSecurityContext, PodSpec, PodStatus, ResourceRequirements, Toleration, Volume,
 };
-use client::Informers;
+use api::meta::v1::{ObjectMeta, Time};
+use client::{Informers, Resource};
+use codec::Codec;
+use parking_lot::Mutex;
+use serde_json::Value;
 
 pub fn register(informers: &Informers) {
-    informers.condensed::<Pod>(|whole| Some(pod(whole)));
-    informers.trimmed::<Node>(node);
+    informers.derived::<Pod, KnownPod>(|whole| whole.into());
+    informers.condensed::<Node>(node);
 }
 
-fn pod(pod: &Pod) -> Pod {
-    Pod { metadata: pod.metadata.clone(), spec: pod.spec.as_ref().map(spec), status: pod.status.as_ref().map(status) }
+/// Its fields have the names of a Pod's.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct KnownPod {
+    pub metadata: ObjectMeta,
+    pub spec: Option<KnownSpec>,
+    pub status: Option<KnownStatus>,
 }
 
-fn spec(spec: &PodSpec) -> PodSpec {
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct KnownSpec {
+    pub node_name: Option<String>,
+    pub hostname: Option<String>,
+    pub subdomain: Option<String>,
+    alike: Arc<Alike>,
+}
+
+/// What the pods of one owner mostly have in common: they share it.
+#[derive(Debug, Default, PartialEq)]
+pub struct Alike {
+    /// Until it is bound, a daemon's node is in its affinity.
+    pub affinity: Option<Box<Affinity>>,
+    /// Only claims: who uses them is asked for.
+    pub volumes: Option<Vec<Volume>>,
+    pub resources: Option<ResourceRequirements>,
+    pub tolerations: Option<Vec<Toleration>>,
+    pub resource_claims: Option<Vec<PodResourceClaim>>,
+    pub scheduling_group: Option<PodSchedulingGroup>,
+    pub security_context: Option<Box<PodSecurityContext>>,
+    pub termination_grace_period_seconds: Option<i64>,
+    pub containers: Vec<Container>,
+    pub init_containers: Option<Vec<Container>>,
+}
+
+impl Deref for KnownSpec {
+    type Target = Alike;
+
+    fn deref(&self) -> &Alike {
+        &self.alike
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct KnownStatus {
+    pub phase: Option<String>,
+    pub start_time: Option<Time>,
+    pub conditions: Option<Vec<PodCondition>>,
+    pub resource_claim_statuses: Option<Vec<PodResourceClaimStatus>>,
+    pub extended_resource_claim_status: Option<PodExtendedResourceClaimStatus>,
+    pub pod_ip: Option<String>,
+    pub pod_ips: Option<Vec<PodIP>>,
+    pub container_statuses: Option<Vec<KnownContainer>>,
+    pub init_container_statuses: Option<Vec<KnownContainer>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct KnownContainer {
+    pub name: String,
+    pub restart_count: i32,
+    pub ended: Option<Ended>,
+}
+
+/// For the failure policies of Jobs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Ended {
+    pub exit_code: i32,
+    pub finished_at: Option<Time>,
+}
+
+impl KnownPod {
+    /// As `api::volumes::claims_of`.
+    pub fn claims(&self) -> impl Iterator<Item = (String, bool)> + '_ {
+        api::volumes::claims_among(&self.metadata, self.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default())
+    }
+}
+
+impl From<&Pod> for KnownPod {
+    fn from(pod: &Pod) -> Self {
+        let spec = pod.spec.as_ref().map(|spec| KnownSpec {
+            node_name: spec.node_name.clone(),
+            hostname: spec.hostname.clone(),
+            subdomain: spec.subdomain.clone(),
+            alike: shared(&pod.metadata, alike(spec)),
+        });
+        Self { metadata: pod.metadata.clone(), spec, status: pod.status.as_ref().map(status) }
+    }
+}
+
+/// The one that the last pod of the same owner had, if that is equal. Owners take each other's places, which only costs memory.
+fn shared(meta: &ObjectMeta, alike: Alike) -> Arc<Alike> {
+    const PLACES: usize = 1024;
+    static LAST: Mutex<[Option<Arc<Alike>>; PLACES]> = Mutex::new([const { None }; PLACES]);
+    let mut hasher = DefaultHasher::new();
+    client::controller_of(meta).map(|owner| &owner.uid).hash(&mut hasher);
+    match &mut LAST.lock()[hasher.finish() as usize % PLACES] {
+        Some(last) if **last == alike => last.clone(),
+        place => place.insert(Arc::new(alike)).clone(),
+    }
+}
+
+fn alike(spec: &PodSpec) -> Alike {
     // What is requested is what autoscalers measure the use by.
     let requests = |resources: &Option<ResourceRequirements>| {
         let requests = resources.as_ref()?.requests.clone().filter(|requests| !requests.is_empty())?;
@@ -31,41 +136,29 @@ fn spec(spec: &PodSpec) -> PodSpec {
         security_context: container.security_context.as_ref().filter(|_| labelled).cloned(),
         ..Container::default()
     };
-    // Until it is bound, a daemon's node is in its affinity.
-    let affinity = spec.affinity.as_ref().filter(|_| spec.node_name.as_deref().is_none_or(str::is_empty)).cloned();
-    // Only claims: who uses them is asked for.
-    let volumes = spec.volumes.as_ref().map(|volumes| {
-        volumes.iter().filter(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()).cloned().collect()
-    });
-    PodSpec {
-        affinity,
-        volumes,
-        node_name: spec.node_name.clone(),
-        hostname: spec.hostname.clone(),
-        subdomain: spec.subdomain.clone(),
+    let is_claim = |volume: &&Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
+    Alike {
+        affinity: spec.affinity.as_ref().filter(|_| spec.node_name.as_deref().is_none_or(str::is_empty)).cloned().map(Box::new),
+        volumes: spec.volumes.as_ref().map(|volumes| volumes.iter().filter(is_claim).cloned().collect()),
         resources: requests(&spec.resources),
         tolerations: spec.tolerations.clone(),
         resource_claims: spec.resource_claims.clone(),
         scheduling_group: spec.scheduling_group.clone(),
-        security_context: spec.security_context.as_ref().filter(|_| labelled).cloned(),
+        security_context: spec.security_context.as_ref().filter(|_| labelled).cloned().map(Box::new),
         termination_grace_period_seconds: spec.termination_grace_period_seconds,
         containers: spec.containers.iter().map(container).collect(),
         init_containers: spec.init_containers.as_ref().map(|containers| containers.iter().map(container).collect()),
-        ..PodSpec::default()
     }
 }
 
-fn status(status: &PodStatus) -> PodStatus {
-    let counts = |statuses: &Vec<ContainerStatus>| {
-        let count = |status: &ContainerStatus| ContainerStatus {
-            name: status.name.clone(),
-            restart_count: status.restart_count,
-            state: status.state.as_ref().and_then(|state| state.terminated.as_ref()).map(ended),
-            ..ContainerStatus::default()
-        };
-        statuses.iter().map(count).collect()
+fn status(status: &PodStatus) -> KnownStatus {
+    let container = |status: &ContainerStatus| {
+        let ended = status.state.as_ref().and_then(|state| state.terminated.as_ref());
+        let ended = ended.map(|ended| Ended { exit_code: ended.exit_code, finished_at: ended.finished_at.clone() });
+        KnownContainer { name: status.name.clone(), restart_count: status.restart_count, ended }
     };
-    PodStatus {
+    let containers = |statuses: &Vec<ContainerStatus>| statuses.iter().map(container).collect();
+    KnownStatus {
         phase: status.phase.clone(),
         start_time: status.start_time.clone(),
         conditions: status.conditions.clone(),
@@ -73,9 +166,8 @@ fn status(status: &PodStatus) -> PodStatus {
         extended_resource_claim_status: status.extended_resource_claim_status.clone(),
         pod_ip: status.pod_ip.clone(),
         pod_ips: status.pod_ips.clone(),
-        container_statuses: status.container_statuses.as_ref().map(counts),
-        init_container_statuses: status.init_container_statuses.as_ref().map(counts),
-        ..PodStatus::default()
+        container_statuses: status.container_statuses.as_ref().map(containers),
+        init_container_statuses: status.init_container_statuses.as_ref().map(containers),
     }
 }
 
@@ -86,16 +178,74 @@ fn has_labels(spec: &PodSpec) -> bool {
     of_pod || containers.any(|container| container.security_context.as_ref().is_some_and(|context| context.se_linux_options.is_some()))
 }
 
-/// How a container ended, for the failure policies of Jobs.
-fn ended(terminated: &ContainerStateTerminated) -> ContainerState {
-    let (exit_code, finished_at) = (terminated.exit_code, terminated.finished_at.clone());
-    ContainerState { terminated: Some(ContainerStateTerminated { exit_code, finished_at, ..Default::default() }), ..Default::default() }
+/// Without its lists of images and runtimes, where it has any.
+fn node(whole: &Node) -> Option<Node> {
+    whole.status.as_ref().filter(|status| status.images.is_some() || status.runtime_handlers.is_some())?;
+    let mut node = whole.clone();
+    let status = node.status.as_mut()?;
+    (status.images, status.runtime_handlers) = (None, None);
+    Some(node)
 }
 
-fn node(node: &mut Node) {
-    if let Some(status) = &mut node.status {
-        status.images = None;
-        status.runtime_handlers = None;
+impl Resource for KnownPod {
+    type DynamicType = ();
+    type Scope = kube::core::NamespaceResourceScope;
+
+    fn kind(_: &()) -> Cow<'_, str> {
+        Pod::kind(&())
+    }
+
+    fn group(_: &()) -> Cow<'_, str> {
+        Pod::group(&())
+    }
+
+    fn version(_: &()) -> Cow<'_, str> {
+        Pod::version(&())
+    }
+
+    fn plural(_: &()) -> Cow<'_, str> {
+        Pod::plural(&())
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}
+
+/// Read from a whole pod. Written it is its metadata alone, which no server takes for a pod: what is known of one can only be patched.
+impl Codec for KnownPod {
+    fn decode(json: &[u8]) -> Result<Self, codec::Error> {
+        Pod::decode_unowned(json).map(|whole| Self::from(&whole))
+    }
+
+    fn decode_value(value: &Value) -> Result<Self, codec::Error> {
+        Pod::decode_value(value).map(|whole| Self::from(&whole))
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        Pod { metadata: self.metadata.clone(), ..Pod::default() }.encode()
+    }
+
+    fn encode_value(&self) -> Value {
+        Pod { metadata: self.metadata.clone(), ..Pod::default() }.encode_value()
+    }
+}
+
+#[cfg(test)]
+impl<'de> serde::Deserialize<'de> for KnownPod {
+    fn deserialize<D: serde::Deserializer<'de>>(given: D) -> Result<Self, D::Error> {
+        Pod::deserialize(given).map(|whole| Self::from(&whole))
+    }
+}
+
+#[cfg(test)]
+impl<'de> serde::Deserialize<'de> for KnownStatus {
+    fn deserialize<D: serde::Deserializer<'de>>(given: D) -> Result<Self, D::Error> {
+        PodStatus::deserialize(given).map(|whole| status(&whole))
     }
 }
 
@@ -105,18 +255,31 @@ mod tests {
 
     use super::*;
 
+    fn pod(node: &str, cpu: &str) -> KnownPod {
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "shares", "controller": true});
+        let whole = json!({"metadata": {"name": "p", "ownerReferences": [owner]}, "spec": {"nodeName": node, "serviceAccountName": "x",
+            "containers": [{"name": "c", "image": "i", "ports": [{"containerPort": 80}], "env": [{"name": "A"}],
+                "resources": {"requests": {"cpu": cpu}, "limits": {"cpu": "2"}}}]},
+            "status": {"phase": "Running", "podIP": "10.0.0.1", "containerStatuses": [{"name": "c", "restartCount": 3, "image": "i", "imageID": "", "ready": true}]}});
+        KnownPod::decode_value(&whole).expect("a pod")
+    }
+
     #[test]
     fn keeps_what_plans_read() {
-        let whole = json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n", "serviceAccountName": "x",
-            "containers": [{"name": "c", "image": "i", "ports": [{"containerPort": 80}], "env": [{"name": "A"}],
-                "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "2"}}}]},
-            "status": {"phase": "Running", "podIP": "10.0.0.1", "containerStatuses": [{"name": "c", "restartCount": 3, "image": "i", "imageID": "", "ready": true}]}});
-        let trimmed = pod(&serde_json::from_value(whole).expect("a pod"));
-        let spec = trimmed.spec.expect("a spec");
-        assert_eq!((spec.node_name.as_deref(), spec.service_account_name, spec.containers[0].image.as_deref()), (Some("n"), None, None));
+        let known = pod("n", "1");
+        let spec = known.spec.expect("a spec");
+        assert_eq!((spec.node_name.as_deref(), spec.containers[0].image.as_deref()), (Some("n"), None));
         assert_eq!(spec.containers[0].ports.as_ref().map(Vec::len), Some(1));
         let resources = spec.containers[0].resources.as_ref().expect("resources");
         assert_eq!((resources.requests.as_ref().map(|requests| requests.len()), resources.limits.as_ref()), (Some(1), None));
-        assert_eq!(trimmed.status.and_then(|status| Some(status.container_statuses?[0].restart_count)), Some(3));
+        assert_eq!(known.status.and_then(|status| Some(status.container_statuses?[0].restart_count)), Some(3));
+    }
+
+    #[test]
+    fn pods_share_only_what_is_equal() {
+        let alike = |node: &str, cpu: &str| pod(node, cpu).spec.expect("a spec").alike;
+        // Another test may take the place in between.
+        assert!((0..100).any(|_| Arc::ptr_eq(&alike("a", "1"), &alike("b", "1"))));
+        assert_ne!(alike("a", "1"), alike("a", "500m"));
     }
 }

@@ -51,7 +51,6 @@ use crate::servicelb::ServiceLb;
 use crate::statefulset::StatefulSetController;
 use crate::storageversions::{Migrator, StorageVersionCollector};
 use crate::tainteviction::TaintEviction;
-use crate::trim;
 use crate::ttl::Ttl;
 use crate::ttlafterfinished::TtlAfterFinished;
 
@@ -217,7 +216,7 @@ impl ControllerManager {
 
     fn start(self, tasks: &Tasks) {
         let context = Context::new(self.clients, tasks.clone());
-        trim::register(&context.informers);
+        crate::known::register(&context.informers);
         let starter = Starter { options: &self.options, tasks, metrics: &self.metrics };
         let options = &self.options;
         starter.start("serviceaccount-controller", 1, || ServiceAccountController::new(&context));

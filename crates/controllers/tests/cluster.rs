@@ -791,3 +791,33 @@ async fn secrets_get_the_tokens_of_their_accounts() {
     accounts.delete("ci", &DeleteParams::default()).await.expect("deleted");
     wait_for("the secret to go with its account", async || secrets.get_opt("ci-token").await.expect("an answer").is_none()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_kind_is_counted_and_collected_at_once() {
+    let cluster = cluster().await;
+    let quotas = cluster.api::<ResourceQuota>();
+    let hard = json!({"pods": "1", "count/things.example.com": "1"});
+    cluster.create::<ResourceQuota>(json!({"metadata": {"name": "few"}, "spec": {"hard": hard}})).await;
+    let is_counted = async |name: &str| {
+        quotas.get("few").await.expect("it is there").status.and_then(|status| status.used).is_some_and(|used| used.contains_key(name))
+    };
+    wait_for("what is known", async || is_counted("pods").await).await;
+    // Past the looks that follow the start.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let began = base::clock::monotonic();
+    let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
+    let spec =
+        json!({"group": "example.com", "scope": "Namespaced", "names": {"plural": "things", "kind": "Thing"}, "versions": [version]});
+    let definition = serde_json::from_value(json!({"metadata": {"name": "things.example.com"}, "spec": spec})).expect("a definition");
+    Api::<CustomResourceDefinition>::all(cluster.client.clone()).create(&PostParams::default(), &definition).await.expect("it is made");
+    wait_for("the new kind", async || is_counted("count/things.example.com").await).await;
+    let kind = ApiResource::from_gvk(&kube::core::GroupVersionKind::gvk("example.com", "v1", "Thing"));
+    let things = Api::<DynamicObject>::namespaced_with(cluster.client.clone(), "default", &kind);
+    let mut orphan = DynamicObject::new("a", &kind);
+    let owners = json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}]);
+    orphan.metadata.owner_references = serde_json::from_value(owners).expect("owners");
+    things.create(&PostParams::default(), &orphan).await.expect("the quota has room");
+    wait_for("its end", async || things.get_opt("a").await.expect("an answer").is_none()).await;
+    // Well under a second where the machine has nothing else to do; without a word of the definition it takes more than 7.
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+}

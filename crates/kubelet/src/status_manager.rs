@@ -174,7 +174,7 @@ pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, uid: &str) -> 
     let shown = base.iter().flat_map(|base| base.conditions.iter().flatten()).filter(|condition| is_own(condition));
     let over = shown.filter(|old| !own.iter().any(|condition| condition.type_ == old.type_));
     let over: Vec<Value> = over.map(|old| json!({"$patch": "delete", "type": old.type_})).collect();
-    status.insert("conditions".into(), own.iter().map(|condition| json!(condition)).chain(over).collect());
+    status.insert("conditions".into(), own.iter().map(|condition| condition.encode_value()).chain(over).collect());
     // These lists merge by their key; the marker replaces them.
     for field in ["podIPs", "hostIPs"] {
         if let Some(Value::Array(list)) = status.get_mut(field) {

@@ -42,7 +42,11 @@ impl Rules {
 
     /// `None`: the pod is for another scheduler.
     pub fn profile(&self, pod: &PodInfo) -> Option<&Profile> {
-        self.profiles.iter().find(|profile| profile.scheduler_name == pod.scheduler())
+        self.named(pod.scheduler())
+    }
+
+    fn named(&self, scheduler: &str) -> Option<&Profile> {
+        self.profiles.iter().find(|profile| profile.scheduler_name == scheduler)
     }
 }
 
@@ -219,6 +223,9 @@ impl Placer {
         let same = |old: &Arc<Pod>| {
             old.metadata.labels == pod.metadata.labels && old.metadata.deletion_timestamp == pod.metadata.deletion_timestamp
         };
+        if !self.queue.somebody_waits() {
+            return;
+        }
         if is_new {
             self.wake_others(&ClusterEvent::PodPlaced(&PodInfo::new(pod.clone())));
         } else if !old.is_none_or(same) {
@@ -237,10 +244,10 @@ impl Placer {
             self.queue.remove(uid);
             return self.in_group(pod, |groups| groups.pod_left(pod));
         }
-        let info = Arc::new(PodInfo::new(pod.clone()));
-        if self.rules.profile(&info).is_none() {
+        if self.rules.named(pod::scheduler(pod)).is_none() {
             return;
         }
+        let info = Arc::new(PodInfo::new(pod.clone()));
         self.follow_nomination(old, &info);
         self.in_group(pod, |groups| groups.pod_waits(pod));
         let gated = self.is_gated(&info);

@@ -13,7 +13,7 @@ fn bound(pod: &Pod) -> Pod {
     let status = pod.status.as_ref().map(|status| PodStatus {
         phase: status.phase.clone(),
         start_time: status.start_time.clone(),
-        conditions: status.conditions.clone(),
+        conditions: status.conditions.as_ref().map(|all| all.iter().filter(|one| one.type_ == "DisruptionTarget").cloned().collect()),
         nominated_node_name: status.nominated_node_name.clone(),
         resource_claim_statuses: status.resource_claim_statuses.clone(),
         extended_resource_claim_status: status.extended_resource_claim_status.clone(),

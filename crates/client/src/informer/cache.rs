@@ -93,13 +93,7 @@ impl Cache {
     }
 
     fn insert(&mut self, key: ObjectKey, object: AnyArc) {
-        let old = match self.objects.get_mut(&key.namespace) {
-            Some(names) => names.insert(key.name, object.clone()),
-            None => {
-                self.objects.entry(key.namespace).or_default().insert(key.name, object.clone());
-                None
-            }
-        };
+        let old = self.objects.entry_ref(&key.namespace).or_default().insert(key.name, object.clone());
         self.len += usize::from(old.is_none());
         for index in &mut self.indexes {
             if let Some(old) = &old {

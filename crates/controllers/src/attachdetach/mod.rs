@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim};
 use api::storage::v1::{CSIDriver, VolumeAttachment};
-use api::volumes::{claims_of, volume_name, volume_spec};
+use api::volumes::{volume_name, volume_spec};
 use client::{Api, Client, Delta, EventType, Informer, Recorder, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::common::{pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 use crate::tainteviction::{BY_NODE, by_node};
 use plan::{Plan, Wanted, volume_of};
 
@@ -57,7 +58,7 @@ fn claim_key(namespace: Option<&str>, name: &str) -> String {
 
 pub struct AttachDetach {
     nodes: Informer<Node>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     claims: Informer<PersistentVolumeClaim>,
     volumes: Informer<PersistentVolume>,
     drivers: Informer<CSIDriver>,
@@ -69,9 +70,9 @@ pub struct AttachDetach {
 
 impl AttachDetach {
     pub fn new(context: &Context) -> Self {
-        let (pods, attachments) = (context.informer::<Pod>(), context.informer::<VolumeAttachment>());
+        let (pods, attachments) = (context.informer::<KnownPod>(), context.informer::<VolumeAttachment>());
         pods.index(BY_NODE, by_node);
-        pods.index(BY_CLAIM, |pod| claims_of(pod).map(|(claim, _)| claim_key(pod.metadata.namespace.as_deref(), &claim)).collect());
+        pods.index(BY_CLAIM, |pod| pod.claims().map(|(claim, _)| claim_key(pod.metadata.namespace.as_deref(), &claim)).collect());
         attachments.index(BY_NODE, |attachment| vec![attachment.spec.node_name.clone()]);
         attachments.index(BY_VOLUME, |attachment| vec![volume_of(attachment).to_owned()]);
         Self {
@@ -96,7 +97,7 @@ impl AttachDetach {
     fn wanted(&self, node: &str) -> Vec<Wanted> {
         let mut wanted: BTreeMap<String, Wanted> = BTreeMap::new();
         for pod in self.pods.by_index(BY_NODE, node).into_iter().filter(|pod| !pods::is_finished(pod)) {
-            for (claim, _) in claims_of(&pod) {
+            for (claim, _) in pod.claims() {
                 let claim = self.claims.get(pod.metadata.namespace.as_deref(), &claim);
                 let volume = claim.and_then(|claim| self.volumes.get(None, volume_name(&claim)?));
                 if let Some(volume) = volume.filter(|volume| self.is_attachable(volume)) {
@@ -133,8 +134,8 @@ impl AttachDetach {
                 continue;
             }
             let holders = self.attachments.by_index(BY_VOLUME, volume);
-            let uses = |pod: &Arc<Pod>| {
-                let claims = claims_of(pod).filter_map(|(name, _)| self.claims.get(pod.metadata.namespace.as_deref(), &name));
+            let uses = |pod: &Arc<KnownPod>| {
+                let claims = pod.claims().filter_map(|(name, _)| self.claims.get(pod.metadata.namespace.as_deref(), &name));
                 claims.into_iter().any(|claim| volume_name(&claim) == Some(volume))
             };
             let users = holders.iter().flat_map(|holder| self.pods.by_index(BY_NODE, &holder.spec.node_name)).filter(uses);
@@ -212,7 +213,7 @@ impl Controller for AttachDetach {
         let on = queue.clone();
         self.pods.on_change(move |delta| {
             let pod = delta.object();
-            if let Some(node) = pods::node_name(pod).filter(|_| claims_of(pod).next().is_some()) {
+            if let Some(node) = pods::node_name(pod).filter(|_| pod.claims().next().is_some()) {
                 on.add(node.to_owned());
             }
         });
@@ -229,7 +230,7 @@ impl Controller for AttachDetach {
             }
         });
         // A cache may hear of a pod before it hears of what its claim was bound to.
-        let users = |pods: &Informer<Pod>, queue: &WorkQueue<String>, claim: String| {
+        let users = |pods: &Informer<KnownPod>, queue: &WorkQueue<String>, claim: String| {
             pods.by_index(BY_CLAIM, &claim).iter().filter_map(|pod| pods::node_name(pod)).for_each(|node| queue.add(node.to_owned()));
         };
         let (on, pods) = (queue.clone(), self.pods.clone());

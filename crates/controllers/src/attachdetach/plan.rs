@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
-use api::core::v1::{AttachedVolume, Node, PersistentVolume, Pod};
+use api::core::v1::{AttachedVolume, Node, PersistentVolume};
 use api::meta::v1::ObjectMeta;
 use api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
 use api::volumes::volume_spec;
+
+use crate::known::KnownPod;
 
 /// A volume that pods of the node need.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub volume: Arc<PersistentVolume>,
-    pub users: Vec<Arc<Pod>>,
+    pub users: Vec<Arc<KnownPod>>,
 }
 
 #[derive(Debug, Default, PartialEq)]

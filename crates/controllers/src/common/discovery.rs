@@ -1,8 +1,18 @@
 //! What resources the API server has, for the controllers that work on all of them.
 
-use client::{Api, Client};
+use std::collections::HashSet;
+use std::time::Duration;
+
+use client::watch::{Step, follow};
+use client::{Api, Client, Selection};
 use kube::core::discovery::ApiResource;
-use kube::core::{DynamicObject, PartialObjectMeta};
+use kube::core::{DynamicObject, GroupVersionKind, PartialObjectMeta};
+use tokio::sync::Notify;
+
+/// Definitions come by the dozen, and each look at discovery reads all of it.
+const GATHER: Duration = Duration::from_millis(200);
+/// The server that answers may have heard of a definition later than the one that told of it.
+const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// An object of which only the metadata was asked for.
 pub type Metadata = PartialObjectMeta<DynamicObject>;
@@ -41,6 +51,7 @@ pub async fn resources(client: &Client) -> Result<Vec<Resource>, kube::Error> {
 /// The same, with the versions of groups whose server does not answer: what they have is not known.
 pub async fn resources_and_gaps(client: &Client) -> Result<(Vec<Resource>, Vec<String>), kube::Error> {
     let (mut found, mut gaps): (Vec<Resource>, Vec<String>) = Default::default();
+    let mut seen = HashSet::new();
     for list in [client.list_core_api_versions_aggregated().await?, client.list_api_groups_aggregated().await?] {
         for group in list.items {
             let name = group.metadata.and_then(|meta| meta.name).unwrap_or_default();
@@ -51,7 +62,7 @@ pub async fn resources_and_gaps(client: &Client) -> Result<(Vec<Resource>, Vec<S
                 }
                 for resource in version.resources {
                     let plural = resource.resource.unwrap_or_default();
-                    if found.iter().any(|known| known.api.group == name && known.api.plural == plural) {
+                    if !seen.insert((name.clone(), plural.clone())) {
                         continue;
                     }
                     let api_version = if name.is_empty() { version_name.clone() } else { format!("{name}/{version_name}") };
@@ -63,4 +74,32 @@ pub async fn resources_and_gaps(client: &Client) -> Result<(Vec<Resource>, Vec<S
         }
     }
     Ok((found, gaps))
+}
+
+/// Calls `changed` when the API may have other resources than before, for ever: they come and go with CustomResourceDefinitions and APIServices.
+pub async fn follow_changes(client: &Client, changed: impl Fn()) {
+    let heard = &Notify::new();
+    let listen = async |group: &str, kind: &str| {
+        let all = Api::<Metadata>::all_with(client.clone(), &ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind)));
+        let step = |step| {
+            if matches!(step, Step::Applied(_) | Step::Deleted(_) | Step::Complete) {
+                heard.notify_one();
+            }
+        };
+        follow(&all, &Selection::default(), step).await;
+    };
+    let tell = async {
+        loop {
+            heard.notified().await;
+            loop {
+                tokio::time::sleep(GATHER).await;
+                changed();
+                if tokio::time::timeout(CATCH_UP, heard.notified()).await.is_err() {
+                    break;
+                }
+            }
+            changed();
+        }
+    };
+    tokio::join!(listen("apiextensions.k8s.io", "CustomResourceDefinition"), listen("apiregistration.k8s.io", "APIService"), tell);
 }

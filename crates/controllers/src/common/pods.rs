@@ -4,57 +4,59 @@ use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::{Pod, PodCondition};
+use api::core::v1::PodCondition;
 use api::meta::v1::Time;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+
+use crate::known::KnownPod;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The condition of a pod that goes through no fault of its own (KEP-3329).
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 
-pub fn phase(pod: &Pod) -> &str {
+pub fn phase(pod: &KnownPod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
 }
 
-pub fn node_name(pod: &Pod) -> Option<&str> {
+pub fn node_name(pod: &KnownPod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())
 }
 
-pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+pub fn condition<'a>(pod: &'a KnownPod, kind: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
 }
 
-pub fn is_ready(pod: &Pod) -> bool {
+pub fn is_ready(pod: &KnownPod) -> bool {
     condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
-pub fn is_finished(pod: &Pod) -> bool {
+pub fn is_finished(pod: &KnownPod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-pub fn is_terminating(pod: &Pod) -> bool {
+pub fn is_terminating(pod: &KnownPod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
 /// The condition `DISRUPTION_TARGET`, to be written before the pod is deleted.
-pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Value {
+pub fn disrupted(pod: &KnownPod, reason: &str, message: &str, now: Timestamp) -> Value {
     json!({"type": DISRUPTION_TARGET, "status": "True", "reason": reason, "message": message,
         "observedGeneration": pod.metadata.generation, "lastTransitionTime": Time(now)})
 }
 
 /// Neither finished nor being deleted.
-pub fn is_active(pod: &Pod) -> bool {
+pub fn is_active(pod: &KnownPod) -> bool {
     !is_finished(pod) && !is_terminating(pod)
 }
 
 /// Ready for at least so many seconds.
-pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> bool {
+pub fn is_available(pod: &KnownPod, min_ready_seconds: i32, now: Timestamp) -> bool {
     is_ready(pod)
         && (min_ready_seconds == 0 || ready_since(pod).is_some_and(|since| seconds_between(since, now) >= i64::from(min_ready_seconds)))
 }
 
-fn ready_since(pod: &Pod) -> Option<Timestamp> {
+fn ready_since(pod: &KnownPod) -> Option<Timestamp> {
     condition(pod, "Ready").filter(|ready| ready.status == "True")?.last_transition_time.as_ref().map(|time| time.0)
 }
 
@@ -63,40 +65,40 @@ pub fn seconds_between(from: Timestamp, to: Timestamp) -> i64 {
 }
 
 /// When the next of the pods that are ready now becomes available, if nothing changes.
-pub fn next_available(pods: &[Arc<Pod>], min_ready_seconds: i32, now: Timestamp) -> Option<Duration> {
+pub fn next_available(pods: &[Arc<KnownPod>], min_ready_seconds: i32, now: Timestamp) -> Option<Duration> {
     let waiting = pods.iter().filter(|pod| is_ready(pod) && !is_available(pod, min_ready_seconds, now));
     let left = waiting.filter_map(|pod| ready_since(pod)).map(|since| i64::from(min_ready_seconds) - seconds_between(since, now)).min()?;
     Some(Duration::from_secs(u64::try_from(left.max(1)).unwrap_or(1)))
 }
 
-fn restarts(pod: &Pod) -> i32 {
+fn restarts(pod: &KnownPod) -> i32 {
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_deref()).unwrap_or_default();
     statuses.iter().map(|status| status.restart_count).max().unwrap_or(0)
 }
 
-fn deletion_cost(pod: &Pod) -> i32 {
+fn deletion_cost(pod: &KnownPod) -> i32 {
     pod.metadata.annotations.as_ref().and_then(|all| all.get(DELETION_COST)).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// Sorts pods so that those to delete come first (`ActivePodsWithRanks.Less` in pkg/controller/controller_utils.go). `rank` is how many related pods run
 /// on the pod's node.
-pub fn sort_for_deletion<P: AsRef<Pod>>(pods: &mut [P], rank: impl Fn(&Pod) -> usize, now: Timestamp) {
+pub fn sort_for_deletion<P: AsRef<KnownPod>>(pods: &mut [P], rank: impl Fn(&KnownPod) -> usize, now: Timestamp) {
     pods.sort_by(|left, right| compare_for_deletion(left.as_ref(), right.as_ref(), &rank, now));
 }
 
-fn compare_for_deletion(left: &Pod, right: &Pod, rank: &impl Fn(&Pod) -> usize, now: Timestamp) -> Ordering {
-    let phase_order = |pod: &Pod| match phase(pod) {
+fn compare_for_deletion(left: &KnownPod, right: &KnownPod, rank: &impl Fn(&KnownPod) -> usize, now: Timestamp) -> Ordering {
+    let phase_order = |pod: &KnownPod| match phase(pod) {
         "Pending" => 0,
         "Unknown" => 1,
         _ => 2,
     };
-    let first = |pod: &Pod| (node_name(pod).is_some(), phase_order(pod), is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
+    let first = |pod: &KnownPod| (node_name(pod).is_some(), phase_order(pod), is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
     first(left).cmp(&first(right)).then_with(|| {
         let by_ready = match (is_ready(left) && is_ready(right), ready_since(left), ready_since(right)) {
             (true, left_since, right_since) if left_since != right_since => by_age(left, right, left_since, right_since, now),
             _ => Ordering::Equal,
         };
-        let created = |pod: &Pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let created = |pod: &KnownPod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
         by_ready.then_with(|| restarts(right).cmp(&restarts(left))).then_with(|| {
             if created(left) == created(right) { Ordering::Equal } else { by_age(left, right, created(left), created(right), now) }
         })
@@ -104,7 +106,7 @@ fn compare_for_deletion(left: &Pod, right: &Pod, rank: &impl Fn(&Pod) -> usize, 
 }
 
 /// The younger first, by powers of two of the age; the same power is decided by uid, which is random (KEP-2185). Unknown times count as the youngest.
-fn by_age(left: &Pod, right: &Pod, left_at: Option<Timestamp>, right_at: Option<Timestamp>, now: Timestamp) -> Ordering {
+fn by_age(left: &KnownPod, right: &KnownPod, left_at: Option<Timestamp>, right_at: Option<Timestamp>, now: Timestamp) -> Ordering {
     let rank = |at: Option<Timestamp>| at.map_or(0, |at| u64::try_from(seconds_between(at, now).max(1)).map_or(0, |age| age.ilog2() + 1));
     rank(left_at).cmp(&rank(right_at)).then_with(|| left.metadata.uid.cmp(&right.metadata.uid))
 }
@@ -113,7 +115,7 @@ fn by_age(left: &Pod, right: &Pod, left_at: Option<Timestamp>, right_at: Option<
 mod tests {
     use std::collections::BTreeMap;
 
-    use api::core::v1::{ContainerStatus, PodSpec, PodStatus};
+    use api::core::v1::{ContainerStatus, Pod, PodSpec, PodStatus};
     use api::meta::v1::ObjectMeta;
 
     use super::*;
@@ -121,7 +123,7 @@ mod tests {
     struct Given(&'static str, Option<&'static str>, &'static str, Option<i64>, i32, i64, i32);
 
     /// name, node, phase, seconds ready, restarts, age, cost
-    fn pod(given: &Given) -> Arc<Pod> {
+    fn pod(given: &Given) -> Arc<KnownPod> {
         let now = Timestamp::from_second(1_000_000).expect("in range");
         let ago = |seconds: i64| Time(Timestamp::from_second(now.as_second() - seconds).expect("in range"));
         let ready = given.3.map(|seconds| PodCondition {
@@ -130,7 +132,7 @@ mod tests {
             last_transition_time: Some(ago(seconds)),
             ..PodCondition::default()
         });
-        Arc::new(Pod {
+        Arc::new(KnownPod::from(&Pod {
             metadata: ObjectMeta {
                 name: Some(given.0.into()),
                 uid: Some(given.0.into()),
@@ -145,7 +147,7 @@ mod tests {
                 container_statuses: Some(vec![ContainerStatus { restart_count: given.4, ..ContainerStatus::default() }]),
                 ..PodStatus::default()
             }),
-        })
+        }))
     }
 
     #[test]

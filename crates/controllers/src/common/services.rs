@@ -1,10 +1,11 @@
 //! Which pods a Service selects, at which ports, and which of them receive traffic. Shared by Endpoints and EndpointSlices. Pure.
 
 use api::IntOrString;
-use api::core::v1::{ObjectReference, Pod, Service, ServicePort};
+use api::core::v1::{ObjectReference, Service, ServicePort};
 use api::selector::Selector;
 
 use super::pods;
+use crate::known::KnownPod;
 
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
 
@@ -26,7 +27,7 @@ pub fn publishes_not_ready(service: &Service) -> bool {
 }
 
 /// The number behind a Service's target port; a name is looked up in the pod's containers (`FindPort` in pkg/api/v1/pod).
-pub fn target_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
+pub fn target_port(pod: &KnownPod, port: &ServicePort) -> Option<i32> {
     let name = match port.target_port.as_ref() {
         None | Some(IntOrString::Int(0)) => return Some(port.port),
         Some(IntOrString::Int(number)) => return Some(*number),
@@ -44,7 +45,7 @@ pub fn target_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
 }
 
 /// The pod's addresses of one family.
-pub fn addresses(pod: &Pod, v6: bool) -> Vec<String> {
+pub fn addresses(pod: &KnownPod, v6: bool) -> Vec<String> {
     let status = pod.status.as_ref();
     let listed = status.and_then(|status| status.pod_ips.as_deref()).unwrap_or_default().iter().map(|ip| ip.ip.as_str());
     let mut all: Vec<&str> = listed.filter(|ip| !ip.is_empty()).collect();
@@ -55,18 +56,18 @@ pub fn addresses(pod: &Pod, v6: bool) -> Vec<String> {
 }
 
 /// Whether a pod can be an endpoint at all.
-pub fn is_candidate(pod: &Pod, with_terminating: bool) -> bool {
+pub fn is_candidate(pod: &KnownPod, with_terminating: bool) -> bool {
     !pods::is_finished(pod) && (with_terminating || !pods::is_terminating(pod))
 }
 
 /// The name under the headless Service that the pod asked for.
-pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
+pub fn hostname(service: &Service, pod: &KnownPod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let same = spec.subdomain.is_some() && spec.subdomain == service.metadata.name && pod.metadata.namespace == service.metadata.namespace;
     spec.hostname.clone().filter(|name| same && !name.is_empty())
 }
 
-pub fn target_ref(pod: &Pod) -> ObjectReference {
+pub fn target_ref(pod: &KnownPod) -> ObjectReference {
     ObjectReference {
         kind: Some("Pod".into()),
         namespace: pod.metadata.namespace.clone(),
@@ -77,7 +78,7 @@ pub fn target_ref(pod: &Pod) -> ObjectReference {
 }
 
 /// When the newest cause of a change happened, for the annotation `endpoints.kubernetes.io/last-change-trigger-time`.
-pub fn trigger_time(service: &Service, all: &[std::sync::Arc<Pod>]) -> Option<String> {
+pub fn trigger_time(service: &Service, all: &[std::sync::Arc<KnownPod>]) -> Option<String> {
     let readiness = all.iter().filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
     readiness.chain(service.metadata.creation_timestamp.as_ref()).map(|time| time.0).max().map(|time| time.to_string())
 }

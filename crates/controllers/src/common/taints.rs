@@ -1,6 +1,8 @@
 //! Taints of nodes and tolerations of pods. Pure.
 
-use api::core::v1::{Node, Pod, Taint, Toleration};
+use api::core::v1::{Node, Taint, Toleration};
+
+use crate::known::KnownPod;
 
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -16,7 +18,7 @@ pub fn no_execute(node: &Node) -> impl Iterator<Item = &Taint> {
     of(node).iter().filter(|taint| taint.effect == NO_EXECUTE)
 }
 
-pub fn tolerations(pod: &Pod) -> &[Toleration] {
+pub fn tolerations(pod: &KnownPod) -> &[Toleration] {
     pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default()
 }
 

@@ -22,6 +22,7 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, history, pods, status, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "daemon-set-controller";
@@ -32,7 +33,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15 * 60);
 pub struct DaemonSetController {
     sets: Informer<DaemonSet>,
     revisions: Informer<ControllerRevision>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     nodes: Informer<Node>,
     client: Client,
     recorder: Recorder,
@@ -46,7 +47,7 @@ pub struct DaemonSetController {
 
 impl DaemonSetController {
     pub fn new(context: &Context) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_CONTROLLER, by_controller);
         let revisions = context.informer::<ControllerRevision>();
         revisions.index(BY_CONTROLLER, by_controller);
@@ -89,7 +90,7 @@ impl DaemonSetController {
     }
 
     /// Own pods, after adopting and releasing.
-    async fn claim(&self, key: &ObjectKey, set: &DaemonSet, selector: &Selector) -> Result<Vec<Arc<Pod>>> {
+    async fn claim(&self, key: &ObjectKey, set: &DaemonSet, selector: &Selector) -> Result<Vec<Arc<KnownPod>>> {
         let parents = Api::namespaced(self.client.clone(), &key.namespace);
         let pods = Api::namespaced(self.client.clone(), &key.namespace);
         Family { parent: set, key, parents, children: pods, written: &self.written }.claim(selector, &self.pods).await
@@ -117,10 +118,11 @@ impl DaemonSetController {
             }
             plan.delete.push(pod);
         }
-        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         plan.create.truncate(BURST);
+        let whole = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
         let create = async |index: usize| {
-            let pod = api.create(&PostParams::default(), &pod::new_pod(set, &snapshot.hash, &plan.create[index])).await?;
+            let pod = whole.create(&PostParams::default(), &pod::new_pod(set, &snapshot.hash, &plan.create[index])).await?;
             self.written.changed(key, &pod);
             let note = format!("Created pod: {}", pod.metadata.name.as_deref().unwrap_or_default());
             self.recorder.event(&regarding, EventType::Normal, "SuccessfulCreate", "", note);

@@ -5,30 +5,31 @@ use std::sync::Arc;
 
 use api::IntOrString;
 use api::apps::v1::{DaemonSet, DaemonSetStatus};
-use api::core::v1::{Node, Pod};
+use api::core::v1::Node;
 use jiff::Timestamp;
 
 use super::pod::{belongs, has_hash, target_node};
 use crate::common::pods;
+use crate::known::KnownPod;
 
 pub struct Snapshot {
     pub set: Arc<DaemonSet>,
     pub hash: String,
     pub nodes: Vec<Arc<Node>>,
     /// The pods that the set owns.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<KnownPod>>,
 }
 
 #[derive(Debug, Default)]
 pub struct Plan {
     /// Names of nodes.
     pub create: Vec<String>,
-    pub delete: Vec<Arc<Pod>>,
+    pub delete: Vec<Arc<KnownPod>>,
     /// Finished pods, to be deleted with an event; failed ones not too often.
-    pub replace: Vec<Arc<Pod>>,
+    pub replace: Vec<Arc<KnownPod>>,
 }
 
-type ByNode<'a> = HashMap<&'a str, Vec<&'a Arc<Pod>>>;
+type ByNode<'a> = HashMap<&'a str, Vec<&'a Arc<KnownPod>>>;
 
 fn by_node(snapshot: &Snapshot) -> ByNode<'_> {
     let mut nodes: ByNode<'_> = HashMap::new();
@@ -72,7 +73,7 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
 }
 
 /// One pod per node, the oldest; with surge one of each revision.
-fn keep_one(snapshot: &Snapshot, here: &[&Arc<Pod>], surging: bool, plan: &mut Plan) {
+fn keep_one(snapshot: &Snapshot, here: &[&Arc<KnownPod>], surging: bool, plan: &mut Plan) {
     let (finished, running): (Vec<_>, Vec<_>) =
         here.iter().filter(|pod| !pods::is_terminating(pod)).partition(|pod| pods::is_finished(pod));
     plan.replace.extend(finished.into_iter().map(Arc::clone));
@@ -116,18 +117,18 @@ fn scaled(value: &IntOrString, total: usize) -> usize {
 }
 
 /// The one running pod of the wanted revision and the one of another.
-type Pair<'a> = (Option<&'a Arc<Pod>>, Option<&'a Arc<Pod>>);
+type Pair<'a> = (Option<&'a Arc<KnownPod>>, Option<&'a Arc<KnownPod>>);
 
 /// `None` when there are more than one of either: they are cleaned up first.
-fn pair<'a>(here: &[&'a Arc<Pod>], hash: &str) -> Option<Pair<'a>> {
-    let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
+fn pair<'a>(here: &[&'a Arc<KnownPod>], hash: &str) -> Option<Pair<'a>> {
+    let (new, old): (Vec<&Arc<KnownPod>>, Vec<&Arc<KnownPod>>) =
         here.iter().filter(|pod| !pods::is_terminating(pod)).partition(|pod| has_hash(pod, hash));
     (new.len() <= 1 && old.len() <= 1).then(|| (new.first().copied(), old.first().copied()))
 }
 
 fn roll(snapshot: &Snapshot, by_node: &ByNode<'_>, now: Timestamp, plan: &mut Plan) {
     let (max_surge, max_unavailable) = limits(snapshot);
-    let available = |pod: &Pod| pods::is_available(pod, min_ready(&snapshot.set), now);
+    let available = |pod: &KnownPod| pods::is_available(pod, min_ready(&snapshot.set), now);
     let mut names: Vec<&str> =
         snapshot.nodes.iter().filter(|node| belongs(&snapshot.set, node).1).filter_map(|node| node.metadata.name.as_deref()).collect();
     names.sort_unstable();

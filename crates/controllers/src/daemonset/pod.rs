@@ -6,6 +6,7 @@ use api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTer
 
 use crate::common::history::REVISION_HASH;
 use crate::common::{placement, pods, taints, template};
+use crate::known::KnownPod;
 
 const NODE_NAME_FIELD: &str = "metadata.name";
 
@@ -63,7 +64,7 @@ pub fn belongs(set: &DaemonSet, node: &Node) -> (bool, bool) {
 }
 
 /// The node that a pod is on, or waits to be bound to.
-pub fn target_node(pod: &Pod) -> Option<&str> {
+pub fn target_node(pod: &KnownPod) -> Option<&str> {
     if let Some(name) = pods::node_name(pod) {
         return Some(name);
     }
@@ -80,6 +81,6 @@ pub fn hash_of(revision: &ControllerRevision) -> &str {
     label.or(revision.metadata.name.as_ref()).map_or("", String::as_str)
 }
 
-pub fn has_hash(pod: &Pod, hash: &str) -> bool {
+pub fn has_hash(pod: &KnownPod, hash: &str) -> bool {
     pod.metadata.labels.as_ref().and_then(|labels| labels.get(REVISION_HASH)).is_some_and(|known| known == hash)
 }

@@ -21,7 +21,7 @@ fn node(text: &str) -> Arc<Node> {
 }
 
 /// `node/hash[:trait]` with traits `unready`, `failed`, `deleting`, `waiting` (not bound).
-fn pod(index: usize, text: &str) -> Arc<Pod> {
+fn pod(index: usize, text: &str) -> Arc<KnownPod> {
     let mut parts = text.split(':');
     let (node, hash) = parts.next().and_then(|it| it.split_once('/')).expect("node/hash");
     let mut pod = super::pod::new_pod(&set(json!({})), hash, node);
@@ -52,7 +52,7 @@ fn snapshot(strategy: Value, nodes: &[&str], pods: &[&str]) -> Snapshot {
 }
 
 fn texts(plan: &Plan) -> Vec<String> {
-    let name = |pod: &Arc<Pod>| pod.metadata.name.clone().unwrap_or_default();
+    let name = |pod: &Arc<KnownPod>| pod.metadata.name.clone().unwrap_or_default();
     let mut all: Vec<String> = plan.create.iter().map(|node| format!("create {node}")).collect();
     all.extend(plan.delete.iter().map(|pod| format!("delete {}", name(pod))));
     all.extend(plan.replace.iter().map(|pod| format!("replace {}", name(pod))));

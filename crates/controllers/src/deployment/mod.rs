@@ -10,7 +10,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
-use api::core::v1::Pod;
 use api::selector::Selector;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams, Preconditions};
@@ -21,6 +20,7 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{pods, status, template};
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result, is_namespace_terminating, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "deployment-controller";
@@ -28,7 +28,7 @@ const SERVICE_ACCOUNT: &str = "deployment-controller";
 pub struct DeploymentController {
     deployments: Informer<Deployment>,
     sets: Informer<ReplicaSet>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
     /// Writes to the ReplicaSets, and to the Deployment itself.
@@ -38,7 +38,7 @@ pub struct DeploymentController {
 
 impl DeploymentController {
     pub fn new(context: &Context) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_CONTROLLER, by_controller);
         let sets = context.informer::<ReplicaSet>();
         sets.index(BY_CONTROLLER, by_controller);

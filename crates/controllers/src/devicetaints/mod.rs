@@ -8,7 +8,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::Pod;
 use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
@@ -20,6 +19,7 @@ use self::plan::{NO_EXECUTE, Tainted};
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 use crate::tainteviction::disrupt;
 
 pub use plan::results;
@@ -29,7 +29,7 @@ const SERVICE_ACCOUNT: &str = "device-taint-eviction-controller";
 const REPORT: Duration = Duration::from_secs(10);
 
 pub struct DeviceTaintEviction {
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     claims: Informer<ResourceClaim>,
     slices: Informer<ResourceSlice>,
     /// `None`: the API server has none.
@@ -73,7 +73,7 @@ impl DeviceTaintEviction {
     }
 
     /// The pods that use the claim and have not ended.
-    fn users(&self, claim: &ResourceClaim) -> Vec<Arc<Pod>> {
+    fn users(&self, claim: &ResourceClaim) -> Vec<Arc<KnownPod>> {
         let users = claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten());
         let find = |name: &str, uid: &str| {
             let pod = self.pods.get(claim.metadata.namespace.as_deref(), name)?;
@@ -100,11 +100,11 @@ impl DeviceTaintEviction {
         Ok(Next::Done)
     }
 
-    async fn delete(&self, pod: &Pod) -> Result<()> {
+    async fn delete(&self, pod: &KnownPod) -> Result<()> {
         let key = client::key_of(pod);
         let note = format!("Marking for deletion Pod {key}");
         self.recorder.event(&client::object_ref(pod), EventType::Normal, "DeviceTaintManagerEviction", "", note);
-        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         disrupt(&api, pod, "DeletionByDeviceTaintManager", "Device Taint manager: deleting due to NoExecute taint").await
     }
 

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::Pod;
 use api::devices::{is_selected, taints, tolerates};
 use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
 use jiff::Timestamp;
+
+use crate::known::KnownPod;
 
 pub const NO_EXECUTE: &str = "NoExecute";
 pub const IN_PROGRESS: &str = "EvictionInProgress";
@@ -68,7 +69,7 @@ pub fn progress(
     rule: &DeviceTaintRule,
     devices: usize,
     claims: &[Arc<ResourceClaim>],
-    pods: &[Arc<Pod>],
+    pods: &[Arc<KnownPod>],
     evicted: usize,
 ) -> Option<(bool, &'static str, String)> {
     let conditions = rule.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn what_became_of_a_rule() {
-        let pods = |count: usize| -> Vec<Arc<Pod>> {
+        let pods = |count: usize| -> Vec<Arc<KnownPod>> {
             let pod = |_| Arc::new(serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n"}})).unwrap());
             (0..count).map(pod).collect()
         };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
-use api::core::v1::{Pod, ReplicationController};
+use api::core::v1::ReplicationController;
 use api::meta::v1::{OwnerReference, Time};
 use api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use api::selector::Selector;
@@ -23,13 +23,14 @@ use self::plan::Snapshot;
 use crate::common::{discovery, pods, status};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "disruption-controller";
 
 pub struct DisruptionController {
     budgets: Informer<PodDisruptionBudget>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     deployments: Informer<Deployment>,
     replica_sets: Informer<ReplicaSet>,
     stateful_sets: Informer<StatefulSet>,
@@ -107,7 +108,7 @@ impl DisruptionController {
         }
     }
 
-    fn selected(&self, key: &ObjectKey, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
+    fn selected(&self, key: &ObjectKey, budget: &PodDisruptionBudget) -> Vec<Arc<KnownPod>> {
         let pods = self.pods.list_in(&key.namespace);
         pods.into_iter().filter(|pod| selects(budget, pod)).collect()
     }
@@ -169,7 +170,7 @@ impl DisruptionController {
         let condition =
             json!({"type": pods::DISRUPTION_TARGET, "status": "False", "lastTransitionTime": Time(now), "reason": null, "message": null});
         let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let pods = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         match pods.patch_status(&key.name, &PatchParams::default(), &patch).await.map_err(Error::from) {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(Next::Done),
@@ -241,7 +242,7 @@ impl Controller for DisruptionController {
 }
 
 /// Without a selector a budget has no pods, with an empty one all of its namespace.
-fn selects(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
+fn selects(budget: &PodDisruptionBudget, pod: &KnownPod) -> bool {
     let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     let selector = selector.and_then(|selector| Selector::from_label_selector(selector).ok());
     selector.is_some_and(|selector| selector.matches_opt(pod.metadata.labels.as_ref()))

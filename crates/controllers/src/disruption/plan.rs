@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::IntOrString;
-use api::core::v1::Pod;
 use api::meta::v1::{Condition, OwnerReference, Time};
 use api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use jiff::Timestamp;
 
 use crate::common::pods;
+use crate::known::KnownPod;
 
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
@@ -20,7 +20,7 @@ const DELETION_TIMEOUT_SECONDS: i64 = 2 * 60;
 pub struct Snapshot {
     pub budget: Arc<PodDisruptionBudget>,
     /// The pods that it selects.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<KnownPod>>,
     /// How many pods their controllers want together; only read if `needs_scale`.
     pub scale: i32,
 }
@@ -28,7 +28,7 @@ pub struct Snapshot {
 pub struct Plan {
     pub status: PodDisruptionBudgetStatus,
     /// Evicted pods that were not deleted in time.
-    pub overdue: Vec<Arc<Pod>>,
+    pub overdue: Vec<Arc<KnownPod>>,
     /// When an evicted pod may become overdue.
     pub look_again: Option<Duration>,
 }
@@ -41,7 +41,7 @@ pub fn needs_scale(budget: &PodDisruptionBudget) -> bool {
 }
 
 /// The controllers of the pods, each once; and whether pods without one are among them.
-pub fn managers(pods: &[Arc<Pod>]) -> (Vec<&OwnerReference>, bool) {
+pub fn managers(pods: &[Arc<KnownPod>]) -> (Vec<&OwnerReference>, bool) {
     let by_uid: BTreeMap<_, _> =
         pods.iter().filter_map(|pod| client::controller_of(&pod.metadata)).map(|owner| (owner.uid.as_str(), owner)).collect();
     (by_uid.into_values().collect(), pods.iter().any(|pod| client::controller_of(&pod.metadata).is_none()))
@@ -84,7 +84,7 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
 
 /// Whether the pod only has the name of the one that was evicted then, as those of StatefulSets do. Both times are whole seconds; in the same one the
 /// eviction's mark on the pod tells them apart.
-fn is_successor(pod: &Pod, evicted: &Time) -> bool {
+fn is_successor(pod: &KnownPod, evicted: &Time) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref().map(|created| created.0.as_second());
     created >= Some(evicted.0.as_second()) && pods::condition(pod, pods::DISRUPTION_TARGET).is_none()
 }
@@ -137,7 +137,7 @@ fn conditions(
 }
 
 /// How many seconds are left until a pod that was to be disrupted but is not being deleted counts as undisturbed again; `None` if it is not such a pod.
-pub fn target_for(pod: &Pod, now: Timestamp) -> Option<i64> {
+pub fn target_for(pod: &KnownPod, now: Timestamp) -> Option<i64> {
     let marked = pods::condition(pod, pods::DISRUPTION_TARGET).filter(|condition| condition.status == "True")?;
     // The kubelet may take its time.
     let by_kubelet = marked.reason.as_deref() == Some("TerminationByKubelet");

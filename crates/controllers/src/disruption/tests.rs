@@ -97,7 +97,7 @@ fn a_status_that_is_right_stays() {
 fn marks_on_pods_end() {
     let check = |status: &str, reason: &str, phase: &str, since: &str, expected: Option<i64>| {
         let condition = json!({"type": "DisruptionTarget", "status": status, "reason": reason, "lastTransitionTime": since});
-        let pod: Pod =
+        let pod: KnownPod =
             serde_json::from_value(json!({"metadata": {}, "status": {"phase": phase, "conditions": [condition]}})).expect("a pod");
         assert_eq!(plan::target_for(&pod, NOW.parse().expect("a time")), expected, "{status} {reason} {phase} {since}");
     };

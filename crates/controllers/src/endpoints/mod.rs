@@ -2,7 +2,7 @@
 
 mod plan;
 
-use api::core::v1::{Endpoints, Pod, Service};
+use api::core::v1::{Endpoints, Service};
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 
@@ -10,12 +10,13 @@ use crate::common::services;
 use crate::context::Context;
 use crate::endpointslice::watch_pods;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 
 const SERVICE_ACCOUNT: &str = "endpoint-controller";
 
 pub struct EndpointsController {
     services: Informer<Service>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     endpoints: Informer<Endpoints>,
     client: Client,
     recorder: Recorder,

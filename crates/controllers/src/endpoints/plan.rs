@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
+use api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service};
 use api::meta::v1::ObjectMeta;
 
 use crate::common::{pods, services};
+use crate::known::KnownPod;
 
 pub const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
@@ -16,7 +17,7 @@ const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const CAPACITY: usize = 1000;
 
 /// What to write, if anything. `current` is what is there.
-pub fn plan(service: &Service, pods: &[Arc<Pod>], current: Option<&Endpoints>) -> Option<Endpoints> {
+pub fn plan(service: &Service, pods: &[Arc<KnownPod>], current: Option<&Endpoints>) -> Option<Endpoints> {
     let mut subsets = subsets(service, pods);
     let truncated = truncate(&mut subsets);
     let mut new = current.cloned().unwrap_or_else(|| Endpoints {
@@ -59,7 +60,7 @@ fn is_same(old: &Endpoints, new: &Endpoints) -> bool {
 }
 
 /// Addresses with the same ports share a subset; an address has all its ports in one.
-fn subsets(service: &Service, pods: &[Arc<Pod>]) -> Vec<EndpointSubset> {
+fn subsets(service: &Service, pods: &[Arc<KnownPod>]) -> Vec<EndpointSubset> {
     let publish = services::publishes_not_ready(service);
     let v6 = service.spec.as_ref().and_then(|spec| spec.ip_families.as_ref()?.first()).is_some_and(|family| family == "IPv6");
     let mut groups: BTreeMap<String, EndpointSubset> = BTreeMap::new();
@@ -92,7 +93,7 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> Vec<EndpointSubset> {
     subsets
 }
 
-fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
+fn ports(service: &Service, pod: &KnownPod) -> Vec<EndpointPort> {
     let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
     let port = |port: &api::core::v1::ServicePort| {
         Some(EndpointPort {
@@ -132,7 +133,7 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"name": "web", "namespace": "ns"}, "spec": spec})).expect("a service")
     }
 
-    fn pod(name: &str, ip: &str, ready: bool, deleted: bool) -> Arc<Pod> {
+    fn pod(name: &str, ip: &str, ready: bool, deleted: bool) -> Arc<KnownPod> {
         let deleted = deleted.then_some("2026-01-01T00:00:00Z");
         let pod = json!({"metadata": {"name": name, "namespace": "ns", "uid": name, "deletionTimestamp": deleted}, "spec": {"containers": []},
             "status": {"podIP": ip, "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}]}});

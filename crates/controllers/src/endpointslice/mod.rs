@@ -7,7 +7,7 @@ mod tests;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::core::v1::{Node, Pod, Service};
+use api::core::v1::{Node, Service};
 use api::discovery::v1::EndpointSlice;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
@@ -16,6 +16,7 @@ use self::plan::{MANAGED_BY, MANAGER, SERVICE_NAME, Snapshot};
 use crate::common::{pods, services};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "endpointslice-controller";
@@ -23,7 +24,7 @@ const BY_SERVICE: &str = "service";
 
 pub struct EndpointSliceController {
     services: Informer<Service>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     nodes: Informer<Node>,
     slices: Informer<EndpointSlice>,
     client: Client,
@@ -91,7 +92,7 @@ fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 }
 
 /// Puts the Services that select a changed pod on the queue.
-pub fn watch_pods(pods: &Informer<Pod>, services: &Informer<Service>, queue: &WorkQueue<ObjectKey>) {
+pub fn watch_pods(pods: &Informer<KnownPod>, services: &Informer<Service>, queue: &WorkQueue<ObjectKey>) {
     let (services, queue) = (services.clone(), queue.clone());
     pods.on_change(move |delta| {
         if let (Some(old), Some(new)) = (delta.old(), delta.current())
@@ -111,17 +112,12 @@ pub fn watch_pods(pods: &Informer<Pod>, services: &Informer<Service>, queue: &Wo
 }
 
 /// Whether endpoints can differ between two states of a pod.
-fn matters(old: &Pod, new: &Pod) -> bool {
-    let facts = |pod: &Pod| {
-        let status = pod.status.as_ref();
-        (
-            (pods::is_ready(pod), pods::is_terminating(pod), pods::is_finished(pod)),
-            status.and_then(|status| status.pod_ip.clone()),
-            status.and_then(|status| status.pod_ips.clone()),
-            pods::node_name(pod).map(str::to_owned),
-            pod.metadata.labels.clone(),
-        )
-    };
+fn matters(old: &KnownPod, new: &KnownPod) -> bool {
+    fn facts(pod: &KnownPod) -> impl PartialEq + '_ {
+        let addresses = pod.status.as_ref().map(|status| (&status.pod_ip, &status.pod_ips));
+        let states = (pods::is_ready(pod), pods::is_terminating(pod), pods::is_finished(pod));
+        (states, addresses, pods::node_name(pod), &pod.metadata.labels)
+    }
     facts(old) != facts(new)
 }
 

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use api::core::v1::{Node, Pod, Service};
+use api::core::v1::{Node, Service};
 use api::discovery::v1::{Endpoint, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone};
 use api::meta::v1::ObjectMeta;
 
 use crate::common::{pods, services};
+use crate::known::KnownPod;
 
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";
@@ -18,7 +19,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 pub struct Snapshot {
     pub service: Arc<Service>,
     /// The pods that the Service selects.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<KnownPod>>,
     pub nodes: HashMap<String, Arc<Node>>,
     /// The Service's slices that this controller manages.
     pub slices: Vec<Arc<EndpointSlice>>,
@@ -135,7 +136,7 @@ fn identity(endpoint: &Endpoint) -> (Option<String>, Vec<String>) {
     (endpoint.target_ref.as_ref().and_then(|target| target.uid.clone()), endpoint.addresses.clone())
 }
 
-fn ports(service: &Service, pod: &Pod) -> Ports {
+fn ports(service: &Service, pod: &KnownPod) -> Ports {
     let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
     let port = |port: &api::core::v1::ServicePort| {
         Some(EndpointPort {
@@ -155,7 +156,7 @@ fn ports_key(ports: &[EndpointPort]) -> String {
     keys.join("\n")
 }
 
-fn endpoint(snapshot: &Snapshot, pod: &Pod, addresses: Vec<String>) -> Endpoint {
+fn endpoint(snapshot: &Snapshot, pod: &KnownPod, addresses: Vec<String>) -> Endpoint {
     let serving = pods::is_ready(pod);
     let terminating = pods::is_terminating(pod);
     let ready = services::publishes_not_ready(&snapshot.service) || (serving && !terminating);

@@ -16,7 +16,7 @@ fn service(patch: Value) -> Arc<Service> {
 }
 
 /// `name[:trait]` with traits `unready`, `deleting`, `done`, `noip`, `port=N`, `v6`.
-fn pod(text: &str) -> Arc<Pod> {
+fn pod(text: &str) -> Arc<KnownPod> {
     let mut parts = text.split(':');
     let name = parts.next().unwrap_or_default();
     let ip = format!("10.1.0.{}", name.bytes().map(u32::from).sum::<u32>() % 250);

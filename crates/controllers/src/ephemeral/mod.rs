@@ -1,6 +1,6 @@
 //! ephemeral-volume-controller: makes the claims of pods' ephemeral volumes (pkg/controller/volume/ephemeral). They belong to the pod, so that they go with it.
 
-use api::core::v1::{PersistentVolumeClaim, Pod, Volume};
+use api::core::v1::{PersistentVolumeClaim, Volume};
 use api::meta::v1::ObjectMeta;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::PostParams;
@@ -8,9 +8,10 @@ use kube::api::PostParams;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result, text};
+use crate::known::KnownPod;
 
 pub struct EphemeralVolumes {
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     claims: Informer<PersistentVolumeClaim>,
     client: Client,
     recorder: Recorder,
@@ -25,7 +26,7 @@ impl EphemeralVolumes {
 }
 
 /// The claim of an ephemeral volume.
-fn claim(pod: &Pod, volume: &Volume) -> Option<PersistentVolumeClaim> {
+fn claim(pod: &KnownPod, volume: &Volume) -> Option<PersistentVolumeClaim> {
     let template = volume.ephemeral.as_ref()?.volume_claim_template.clone()?;
     let given = template.metadata.unwrap_or_default();
     let metadata = ObjectMeta {
@@ -81,7 +82,7 @@ impl Controller for EphemeralVolumes {
             let Some(claim) = claim(&pod, volume) else { continue };
             let name = claim.metadata.name.clone().unwrap_or_default();
             match self.claims.get(Some(&key.namespace), &name) {
-                Some(known) if api::volumes::is_owned_by(&known, &pod) => {}
+                Some(known) if api::volumes::is_owned_by(&known, &pod.metadata) => {}
                 Some(_) => {
                     complain(volume, &format!("PVC {}/{name} was not created for pod {key} (pod is not owner)", key.namespace));
                     return Ok(Next::After(std::time::Duration::from_secs(60)));
@@ -109,14 +110,14 @@ mod tests {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"]}});
         let pod = json!({"metadata": {"name": "p", "namespace": "n", "uid": "u"}, "spec": {"containers": [], "volumes": [
             {"name": "disk", "ephemeral": {"volumeClaimTemplate": template}}, {"name": "other", "emptyDir": {}}]}});
-        let pod: Pod = serde_json::from_value(pod).expect("a pod");
+        let pod: KnownPod = serde_json::from_value(pod).expect("a pod");
         let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_ref()).expect("volumes");
         let made = claim(&pod, &volumes[0]).expect("a claim");
         assert_eq!(
             (made.metadata.name.as_deref(), made.metadata.labels.as_ref().map(|labels| labels["a"].as_str())),
             (Some("p-disk"), Some("b"))
         );
-        assert!(api::volumes::is_owned_by(&made, &pod));
+        assert!(api::volumes::is_owned_by(&made, &pod.metadata));
         assert!(claim(&pod, &volumes[1]).is_none());
     }
 }

@@ -1,6 +1,6 @@
-//! A metadata watch per deletable resource, feeding the graph; follows what discovery says every 30 seconds.
+//! A metadata watch per deletable resource, feeding the graph; follows what discovery says.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use base::Tasks;
 use client::watch::{Step, follow};
 use client::{Client, Selection, WorkQueue};
 use parking_lot::Mutex;
-use tokio::sync::watch as channel;
+use tokio::sync::{Notify, watch as channel};
 
 use super::graph::{Graph, Kind, Look, Node, Uid};
 use crate::common::discovery::{self, Metadata, Resource};
 
+/// An aggregated server gets new resources without a word.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
 /// A resource that cannot be listed does not hold up the others for longer.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -87,10 +88,15 @@ impl Monitors {
 
     /// Follows discovery for ever.
     pub async fn run(self: Arc<Self>, tasks: Tasks) {
+        let changed = Notify::new();
+        tokio::join!(discovery::follow_changes(&self.client, || changed.notify_one()), self.discover(&tasks, &changed));
+    }
+
+    async fn discover(self: &Arc<Self>, tasks: &Tasks, changed: &Notify) {
         loop {
             match discovery::resources(&self.client).await {
                 Ok(resources) => {
-                    self.follow_discovery(resources, &tasks);
+                    self.follow_discovery(resources, tasks);
                     if !*self.synced.borrow() {
                         self.first_sync().await;
                     }
@@ -101,7 +107,7 @@ impl Monitors {
                     continue;
                 }
             }
-            tokio::time::sleep(DISCOVERY_PERIOD).await;
+            drop(tokio::time::timeout(DISCOVERY_PERIOD, changed.notified()).await);
         }
     }
 
@@ -122,13 +128,13 @@ impl Monitors {
 
     fn follow_discovery(self: &Arc<Self>, resources: Vec<Resource>, tasks: &Tasks) {
         let mut running = self.running.lock();
-        let mut wanted = Vec::new();
+        let mut wanted = HashSet::new();
         for resource in resources.iter().filter(|resource| is_monitored(resource)) {
             let kind = self.graph.lock().kind(&resource.api.api_version, &resource.api.kind);
-            wanted.push(kind.clone());
+            wanted.insert(kind.clone());
             running.entry(kind.clone()).or_insert_with(|| self.start(kind, resource, tasks));
         }
-        let gone: Vec<Arc<Kind>> = running.keys().filter(|kind| !wanted.contains(kind)).cloned().collect();
+        let gone: Vec<Arc<Kind>> = running.keys().filter(|kind| !wanted.contains(*kind)).cloned().collect();
         for kind in gone {
             running.remove(&kind);
             let looks = self.graph.lock().forget_kind(&kind);

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use api::autoscaling::v1::Scale;
 use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
-use api::core::v1::Pod;
 use api::selector::Selector;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use codec::Codec;
@@ -25,6 +24,7 @@ use self::plan::{Course, Plan, Rescale, Snapshot};
 use crate::common::{discovery, status};
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "horizontal-pod-autoscaler";
@@ -41,7 +41,7 @@ const KNOWN: &[(&str, &str, &str, &str)] = &[
 
 pub struct HorizontalPodAutoscaling {
     autoscalers: Informer<HorizontalPodAutoscaler>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
     settings: Settings,
@@ -113,7 +113,7 @@ impl HorizontalPodAutoscaling {
     }
 
     /// The autoscalers that have any of these pods. `selector` is that of `key` from now on.
-    fn owners(&self, key: &ObjectKey, selector: Selector, pods: &[Arc<Pod>]) -> Vec<String> {
+    fn owners(&self, key: &ObjectKey, selector: Selector, pods: &[Arc<KnownPod>]) -> Vec<String> {
         let mut known = self.known.lock();
         known.entry(key.clone()).or_default().selector = Some(selector);
         let has_any = |selector: &Selector| pods.iter().any(|pod| selector.matches_opt(pod.metadata.labels.as_ref()));

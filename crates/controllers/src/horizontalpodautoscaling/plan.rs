@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::autoscaling::v1::Scale;
 use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus, MetricStatus};
-use api::core::v1::Pod;
 use api::meta::v1::Time;
 use api::selector::Selector;
 use client::EventType;
@@ -15,6 +14,7 @@ use jiff::Timestamp;
 use super::behavior::{Bounds, Memory, Words};
 use super::replicas::{Judge, Tolerances};
 use super::sources::{self, Answer};
+use crate::known::KnownPod;
 
 /// What the flags say.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ pub struct Snapshot<'s> {
     pub hpa: &'s HorizontalPodAutoscaler,
     pub scale: &'s Scale,
     /// Those that the target's selector selects.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<KnownPod>>,
     /// All autoscalers whose targets have any of these pods, `NAMESPACE/NAME`.
     pub owners: Vec<String>,
     /// What is known of each metric of the spec; empty where none is needed.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Quantity;
-use api::core::v1::{Container, Pod};
+use api::core::v1::Container;
 use jiff::Timestamp;
 
 use crate::common::pods;
+use crate::known::KnownPod;
 
 /// What a pod used in the span of time that ended then.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -47,7 +48,7 @@ pub struct Proposal {
 /// The pods in question and the rules by which they count.
 #[derive(Clone, Copy)]
 pub struct Judge<'p> {
-    pub pods: &'p [Arc<Pod>],
+    pub pods: &'p [Arc<KnownPod>],
     pub tolerances: Tolerances,
     /// After its start a pod's processor time does not count while the pod is not ready.
     pub cpu_initialization: Duration,
@@ -67,7 +68,7 @@ struct Groups<'p> {
 
 const NO_PODS: &str = "no pods returned by selector while calculating replica count";
 
-fn name(pod: &Pod) -> &str {
+fn name(pod: &KnownPod) -> &str {
     pod.metadata.name.as_deref().unwrap_or_default()
 }
 
@@ -103,7 +104,7 @@ impl<'p> Judge<'p> {
     }
 
     /// What starts needs more than what runs: its processor time says nothing yet.
-    fn is_starting(&self, pod: &Pod, metric: &PodMetric) -> bool {
+    fn is_starting(&self, pod: &KnownPod, metric: &PodMetric) -> bool {
         let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
         let (Some(ready), Some(started)) = (pods::condition(pod, "Ready"), started) else { return true };
         let changed = ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
@@ -236,7 +237,7 @@ fn milli(quantity: &Quantity) -> i64 {
 }
 
 /// What a pod requests: as a whole where it says so, else what its containers do together.
-fn request(pod: &Pod, resource: &str, container: &str) -> Result<i64, String> {
+fn request(pod: &KnownPod, resource: &str, container: &str) -> Result<i64, String> {
     let Some(spec) = &pod.spec else { return Ok(0) };
     let whole = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()).filter(|requests| !requests.is_empty());
     if let (Some(amount), "") = (whole.and_then(|requests| requests.get(resource)), container) {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::batch::v1::{PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule};
-use api::core::v1::{ContainerStatus, Pod};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::common::pods;
+use crate::known::{KnownContainer, KnownPod};
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
@@ -24,7 +24,7 @@ pub enum Verdict {
 }
 
 /// The first rule that matches decides; without one the failure counts.
-pub fn judge(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
+pub fn judge(policy: Option<&PodFailurePolicy>, pod: &KnownPod) -> Verdict {
     let rules = policy.map(|policy| policy.rules.as_slice()).unwrap_or_default();
     for (position, rule) in rules.iter().enumerate() {
         let Some(cause) = cause(rule, pod) else { continue };
@@ -39,7 +39,7 @@ pub fn judge(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
     Verdict::Count
 }
 
-fn cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
+fn cause(rule: &PodFailurePolicyRule, pod: &KnownPod) -> Option<String> {
     let meta = &pod.metadata;
     let title = format!("{}/{}", meta.namespace.as_deref().unwrap_or_default(), meta.name.as_deref().unwrap_or_default());
     let status = pod.status.as_ref()?;
@@ -56,8 +56,8 @@ fn cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     Some(format!("Pod {title} has condition {}", condition.type_))
 }
 
-fn matching_exit<'a>(wanted: &PodFailurePolicyOnExitCodesRequirement, container: &'a ContainerStatus) -> Option<(&'a str, i32)> {
-    let code = container.state.as_ref()?.terminated.as_ref()?.exit_code;
+fn matching_exit<'a>(wanted: &PodFailurePolicyOnExitCodesRequirement, container: &'a KnownContainer) -> Option<(&'a str, i32)> {
+    let code = container.ended.as_ref()?.exit_code;
     let named = wanted.container_name.as_ref().is_none_or(|name| *name == container.name);
     let listed = wanted.values.contains(&code);
     let matches = match wanted.operator.as_str() {
@@ -69,7 +69,7 @@ fn matching_exit<'a>(wanted: &PodFailurePolicyOnExitCodesRequirement, container:
 }
 
 /// When a pod ended: by its containers, by its readiness, by its deletion, or at the latest estimate its creation.
-pub fn finished_at(pod: &Pod) -> Timestamp {
+pub fn finished_at(pod: &KnownPod) -> Timestamp {
     let unready =
         || pods::condition(pod, "Ready").filter(|ready| ready.status == "False")?.last_transition_time.as_ref().map(|time| time.0);
     let deleted = || {
@@ -81,7 +81,7 @@ pub fn finished_at(pod: &Pod) -> Timestamp {
 }
 
 /// The end of the last container, sidecars included; `None` while one runs.
-fn containers_end(pod: &Pod) -> Option<Timestamp> {
+fn containers_end(pod: &KnownPod) -> Option<Timestamp> {
     let status = pod.status.as_ref()?;
     let sidecars = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let sidecars: Vec<&str> = sidecars
@@ -89,10 +89,8 @@ fn containers_end(pod: &Pod) -> Option<Timestamp> {
         .map(|container| container.name.as_str())
         .collect();
     let inits = status.init_container_statuses.iter().flatten().filter(|container| sidecars.contains(&container.name.as_str()));
-    let ends = status.container_statuses.iter().flatten().chain(inits).map(|container| {
-        let terminated = container.state.as_ref()?.terminated.as_ref()?;
-        terminated.finished_at.as_ref().map(|time| time.0)
-    });
+    let ends =
+        status.container_statuses.iter().flatten().chain(inits).map(|container| Some(container.ended.as_ref()?.finished_at.as_ref()?.0));
     ends.collect::<Option<Vec<Timestamp>>>()?.into_iter().max()
 }
 
@@ -105,7 +103,7 @@ pub struct Backoff {
 
 impl Backoff {
     /// With pods that ended since.
-    pub fn after(self, succeeded: &[Arc<Pod>], failed: &[Arc<Pod>]) -> Self {
+    pub fn after(self, succeeded: &[Arc<KnownPod>], failed: &[Arc<KnownPod>]) -> Self {
         let success = succeeded.iter().map(|pod| finished_at(pod)).max();
         let before = if success.is_some() { Self::default() } else { self };
         let failures: Vec<Timestamp> =

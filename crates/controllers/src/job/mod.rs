@@ -10,12 +10,12 @@ mod tests;
 mod tracking;
 mod view;
 
+use api::core::v1::Pod;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
 use api::batch::v1::{Job, JobSpec, JobStatus};
-use api::core::v1::Pod;
 use api::meta::v1::OwnerReference;
 use api::selector::Selector;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
@@ -35,6 +35,7 @@ use crate::common::children::{self, BY_CONTROLLER, by_controller};
 use crate::common::owners::{self, Claim};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 pub use self::view::{finished, is_finished};
@@ -60,7 +61,7 @@ impl fmt::Display for Key {
 
 pub struct JobController {
     jobs: Informer<Job>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
     /// Writes to pods, and to the job's own status.
@@ -74,7 +75,7 @@ pub struct JobController {
 impl JobController {
     /// `with_groups`: pods that are of no use without each other start together.
     pub fn new(context: &Context, with_groups: bool) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_CONTROLLER, by_controller);
         Self {
             groups: with_groups.then(|| Groups::new(context, SERVICE_ACCOUNT)),
@@ -134,7 +135,7 @@ impl JobController {
     }
 
     /// The pods that the job owns, after adopting and releasing. Adopted ones get the finalizer, released ones lose it.
-    async fn claim(&self, key: &ObjectKey, job: &Job, selector: &Selector) -> Result<Vec<Arc<Pod>>> {
+    async fn claim(&self, key: &ObjectKey, job: &Job, selector: &Selector) -> Result<Vec<Arc<KnownPod>>> {
         let owner = client::owner_reference(job);
         let mut claimed = Vec::new();
         for pod in children::candidates(&self.pods, &owner.uid, &key.namespace) {
@@ -164,8 +165,8 @@ impl JobController {
     }
 
     /// `None` where the pod is gone.
-    async fn patch(&self, pod: &Pod, patch: Value) -> Result<Option<Pod>, kube::Error> {
-        let pods = Api::<Pod>::namespaced(self.client.clone(), pod.metadata.namespace.as_deref().unwrap_or_default());
+    async fn patch(&self, pod: &KnownPod, patch: Value) -> Result<Option<KnownPod>, kube::Error> {
+        let pods = Api::<KnownPod>::namespaced(self.client.clone(), pod.metadata.namespace.as_deref().unwrap_or_default());
         match pods.patch(pod.metadata.name.as_deref().unwrap_or_default(), &PatchParams::default(), &Patch::Strategic(patch)).await {
             Ok(changed) => Ok(Some(changed)),
             Err(kube::Error::Api(status)) if status.is_not_found() => Ok(None),
@@ -173,7 +174,7 @@ impl JobController {
         }
     }
 
-    async fn drop_finalizer(&self, pod: &Pod) -> Result<Option<Pod>, kube::Error> {
+    async fn drop_finalizer(&self, pod: &KnownPod) -> Result<Option<KnownPod>, kube::Error> {
         let patch = json!({"metadata": {"uid": pod.metadata.uid, "$deleteFromPrimitiveList/finalizers": [TRACKING]}});
         self.patch(pod, patch).await
     }
@@ -210,11 +211,11 @@ impl JobController {
         Ok(())
     }
 
-    async fn delete(&self, key: &ObjectKey, job: &Job, pod: &Pod, is_counted: bool) -> Result<(), kube::Error> {
+    async fn delete(&self, key: &ObjectKey, job: &Job, pod: &KnownPod, is_counted: bool) -> Result<(), kube::Error> {
         if !is_counted {
             self.drop_finalizer(pod).await?;
         }
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let pods = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         let (regarding, name) = (client::object_ref(job), pod.metadata.name.as_deref().unwrap_or_default());
         let only_this = Preconditions { uid: pod.metadata.uid.clone(), resource_version: None };
         match pods.delete(name, &DeleteParams::default().preconditions(only_this)).await {
@@ -232,7 +233,7 @@ impl JobController {
     }
 
     /// Takes the finalizer from pods whose end the status knows. Returns the uids of those that still have it.
-    async fn release(&self, key: &ObjectKey, all: &[Arc<Pod>], release: &[Arc<Pod>]) -> (HashSet<String>, Option<kube::Error>) {
+    async fn release(&self, key: &ObjectKey, all: &[Arc<KnownPod>], release: &[Arc<KnownPod>]) -> (HashSet<String>, Option<kube::Error>) {
         let mut tracked: HashSet<String> =
             all.iter().filter(|pod| view::has_finalizer(pod)).filter_map(|pod| pod.metadata.uid.clone()).collect();
         let results = join_all(release.iter().map(|pod| self.drop_finalizer(pod))).await;
@@ -332,7 +333,7 @@ impl Controller for JobController {
 }
 
 /// Wakes the pod's job, or those that may adopt it; or the pod itself if there is none.
-fn wake(queue: &WorkQueue<Key>, jobs: &Informer<Job>, pod: &Pod) {
+fn wake(queue: &WorkQueue<Key>, jobs: &Informer<Job>, pod: &KnownPod) {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let has_job = match client::controller_of(&pod.metadata) {
         Some(owner) if !is_job(owner) => return,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::batch::v1::JobCondition;
-use api::core::v1::Pod;
 use api::meta::v1::Time;
 use jiff::Timestamp;
 
@@ -14,6 +13,7 @@ use super::failures::{Backoff, Verdict, finished_at};
 use super::indexes::Indexes;
 use super::view::{View, all_index_failures, holding, index_of, number};
 use crate::common::pods;
+use crate::known::KnownPod;
 
 /// Pods created or deleted in one go (`MaxPodCreateDeletePerSync`).
 const BURST: usize = 500;
@@ -22,7 +22,7 @@ const BURST: usize = 500;
 pub struct Plan {
     /// `SuccessCriteriaMet` or `FailureTarget`: nothing runs from now on, and when the last pod is gone the job is `Complete` or `Failed`.
     pub end: Option<JobCondition>,
-    pub delete: Vec<Arc<Pod>>,
+    pub delete: Vec<Arc<KnownPod>>,
     /// Pods that go because the job ends are counted; surplus ones never were.
     pub count_deleted: bool,
     pub create: Vec<NewPod>,
@@ -35,7 +35,7 @@ pub struct Plan {
 pub struct NewPod {
     pub index: Option<i32>,
     /// The last failed pod of the index.
-    pub replaces: Option<Arc<Pod>>,
+    pub replaces: Option<Arc<KnownPod>>,
 }
 
 pub fn plan(view: &View, now: Timestamp) -> Plan {
@@ -152,7 +152,7 @@ fn manage(view: &View, now: Timestamp) -> Plan {
 }
 
 /// At least so many pods; of an Indexed job also those without a valid index and all but one of each index.
-fn surplus(view: &View, at_least: usize, now: Timestamp) -> Vec<Arc<Pod>> {
+fn surplus(view: &View, at_least: usize, now: Timestamp) -> Vec<Arc<KnownPod>> {
     let mut candidates = view.active.clone();
     pods::sort_for_deletion(&mut candidates, |_| 0, now);
     if view.indexed.is_none() {
@@ -177,7 +177,7 @@ fn create(view: &View, missing: usize, now: Timestamp) -> Plan {
     let Some(indexed) = &view.indexed else {
         return Plan { create: vec![NewPod::default(); missing], ..Plan::default() };
     };
-    let leaving = |pod: &&Arc<Pod>| pods::is_terminating(pod) && !pods::is_finished(pod) && view.replaces_only_failed();
+    let leaving = |pod: &&Arc<KnownPod>| pods::is_terminating(pod) && !pods::is_finished(pod) && view.replaces_only_failed();
     let busy: Indexes = view.active.iter().chain(view.pods.iter().filter(leaving)).filter_map(|pod| index_of(pod)).collect();
     let taken = indexed.succeeded.union(&busy).union(indexed.failed.as_ref().unwrap_or(&Indexes::default()));
     let (mut create, mut waiting) = (Vec::new(), Vec::new());

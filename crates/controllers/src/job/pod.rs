@@ -7,6 +7,7 @@ use super::failures::{Verdict, judge};
 use super::plan::NewPod;
 use super::view::{INDEX, INDEX_FAILURES, INDEX_IGNORED, TRACKING, annotated};
 use crate::common::template;
+use crate::known::KnownPod;
 
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 /// What generated names leave for their beginning (staging/src/k8s.io/apiserver/pkg/storage/names).
@@ -59,7 +60,7 @@ fn add_variable(container: &mut Container) {
 }
 
 /// How often the index failed so far, counted and ignored.
-fn index_failures(spec: &JobSpec, replaces: Option<&Pod>) -> (i32, i32) {
+fn index_failures(spec: &JobSpec, replaces: Option<&KnownPod>) -> (i32, i32) {
     let Some(last) = replaces else { return (0, 0) };
     let before = |key: &str| annotated(last, key).unwrap_or(0);
     let is_ignored = judge(spec.pod_failure_policy.as_ref(), last) == Verdict::Ignore;

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::batch::v1::Job;
-use api::core::v1::Pod;
 use api::meta::v1::{ObjectMeta, Time};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -13,10 +12,11 @@ use super::failures::{Backoff, Verdict, judge};
 use super::tracking::{Managed, track};
 use super::view::{INDEX_FAILURES, View, has_finalizer, index_of};
 use super::{plan, pod};
+use crate::known::KnownPod;
 
 struct Cluster {
     job: Job,
-    pods: Vec<Arc<Pod>>,
+    pods: Vec<Arc<KnownPod>>,
     backoff: Backoff,
     now: Timestamp,
     made: usize,
@@ -58,7 +58,7 @@ impl Cluster {
             let created = Some(Time(self.now));
             pod.metadata = ObjectMeta { name: Some(name.clone()), uid: Some(name), creation_timestamp: created, ..pod.metadata };
             pod.status = Some(serde_json::from_value(json!({"phase": "Running"})).unwrap());
-            self.pods.push(Arc::new(pod));
+            self.pods.push(Arc::new(KnownPod::from(&pod)));
         }
         let managed = Managed { created: plan.create.len(), deleted: plan.delete.clone() };
         let tracking = track(&view, &plan, &managed, self.now);
@@ -82,7 +82,7 @@ impl Cluster {
         plan.wait.map(|wait| wait.as_secs())
     }
 
-    fn change(&mut self, pod: &Pod, change: impl FnOnce(&mut Pod)) {
+    fn change(&mut self, pod: &KnownPod, change: impl FnOnce(&mut KnownPod)) {
         let found = self.pods.iter_mut().find(|other| other.metadata.uid == pod.metadata.uid);
         change(Arc::make_mut(found.expect("the pod is there")));
     }
@@ -101,7 +101,7 @@ impl Cluster {
         self.pods.retain(|pod| pod.metadata.deletion_timestamp.is_none() || has_finalizer(pod));
     }
 
-    fn running(&self) -> Vec<Arc<Pod>> {
+    fn running(&self) -> Vec<Arc<KnownPod>> {
         self.pods.iter().filter(|pod| crate::common::pods::is_active(pod)).cloned().collect()
     }
 
@@ -129,7 +129,7 @@ impl Cluster {
     }
 }
 
-fn view_now(pod: &Pod) -> Timestamp {
+fn view_now(pod: &KnownPod) -> Timestamp {
     pod.metadata.creation_timestamp.as_ref().unwrap().0
 }
 

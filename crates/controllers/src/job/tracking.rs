@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::batch::v1::{JobCondition, JobStatus};
-use api::core::v1::Pod;
 use api::meta::v1::Time;
 use client::EventType;
 use jiff::Timestamp;
@@ -14,6 +13,7 @@ use super::failures::Verdict;
 use super::plan::{Plan, condition};
 use super::view::{View, contains_uid, has_finalizer, index_of, number, uncounted};
 use crate::common::pods;
+use crate::known::KnownPod;
 
 /// Pods noted in one go, so that the status stays small (`MaxUncountedPods`).
 const MAX_NOTED: usize = 500;
@@ -22,7 +22,7 @@ const MAX_NOTED: usize = 500;
 #[derive(Default)]
 pub struct Managed {
     pub created: usize,
-    pub deleted: Vec<Arc<Pod>>,
+    pub deleted: Vec<Arc<KnownPod>>,
 }
 
 /// Type, reason and message.
@@ -32,7 +32,7 @@ pub struct Tracking {
     /// To be written before any finalizer goes.
     pub status: JobStatus,
     /// The pods whose finalizer goes then.
-    pub release: Vec<Arc<Pod>>,
+    pub release: Vec<Arc<KnownPod>>,
     pub events: Vec<Event>,
     /// `Complete` or `Failed`, once the last pod is counted and gone.
     last: Option<JobCondition>,
@@ -43,7 +43,7 @@ pub fn track(view: &View, plan: &Plan, managed: &Managed, now: Timestamp) -> Tra
     if status.start_time.is_none() && !view.is_suspended() {
         status.start_time = Some(Time(now));
     }
-    let ready = |pods: &[Arc<Pod>]| number(pods.iter().filter(|pod| pods::is_ready(pod)).count());
+    let ready = |pods: &[Arc<KnownPod>]| number(pods.iter().filter(|pod| pods::is_ready(pod)).count());
     let (created, deleted) = (number(managed.created), number(managed.deleted.len()));
     let active = number(view.active.len()) + created - deleted;
     status.active = not_zero(active);
@@ -155,7 +155,7 @@ impl Tracking {
 }
 
 /// Whether a failed pod waits for its successor, which takes over the index's number of failures.
-fn is_replaced(view: &View, pod: &Pod) -> bool {
+fn is_replaced(view: &View, pod: &KnownPod) -> bool {
     let waiting = view.indexed.as_ref().zip(index_of(pod)).and_then(|(indexed, index)| indexed.replaced.get(&index));
     waiting.is_some_and(|waiting| waiting.metadata.uid == pod.metadata.uid)
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
-use api::core::v1::Pod;
 
 use super::failures::{self, Backoff, Verdict};
 use super::indexes::Indexes;
 use crate::common::pods;
+use crate::known::KnownPod;
 
 /// On pods that are not counted yet: they cannot go before their job's status knows of them.
 pub const TRACKING: &str = "batch.kubernetes.io/job-tracking";
@@ -21,8 +21,8 @@ pub const INDEX_IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-c
 pub struct View<'a> {
     pub job: &'a Job,
     pub spec: &'a JobSpec,
-    pub pods: &'a [Arc<Pod>],
-    pub active: Vec<Arc<Pod>>,
+    pub pods: &'a [Arc<KnownPod>],
+    pub active: Vec<Arc<KnownPod>>,
     pub terminating: i32,
     pub succeeded: i32,
     pub failed: i32,
@@ -38,20 +38,20 @@ pub struct Indexed {
     /// Only with a limit per index.
     pub failed: Option<Indexes>,
     /// Failed pods whose successor must still learn from them how often its index failed.
-    pub replaced: BTreeMap<i32, Arc<Pod>>,
+    pub replaced: BTreeMap<i32, Arc<KnownPod>>,
 }
 
 impl<'a> View<'a> {
     /// `pods` are those that the job owns, `backoff` is what was known before.
-    pub fn new(job: &'a Job, spec: &'a JobSpec, pods: &'a [Arc<Pod>], backoff: Backoff) -> Self {
-        let active: Vec<Arc<Pod>> = pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
+    pub fn new(job: &'a Job, spec: &'a JobSpec, pods: &'a [Arc<KnownPod>], backoff: Backoff) -> Self {
+        let active: Vec<Arc<KnownPod>> = pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
         let terminating = pods.iter().filter(|pod| pods::is_terminating(pod) && !pods::is_finished(pod)).count();
         let none = JobStatus::default();
         let status = job.status.as_ref().unwrap_or(&none);
         let mut view = Self { job, spec, pods, active, terminating: number(terminating), succeeded: 0, failed: 0, backoff, indexed: None };
         let (done_before, failed_before) = uncounted(status);
-        let new = |before: &[String], test: &dyn Fn(&Pod) -> bool| -> Vec<Arc<Pod>> {
-            let is_new = |pod: &&Arc<Pod>| view.is_tracked(pod) && !contains_uid(before, pod) && test(pod);
+        let new = |before: &[String], test: &dyn Fn(&KnownPod) -> bool| -> Vec<Arc<KnownPod>> {
+            let is_new = |pod: &&Arc<KnownPod>| view.is_tracked(pod) && !contains_uid(before, pod) && test(pod);
             pods.iter().filter(is_new).cloned().collect()
         };
         let succeeded = new(done_before, &|pod| pods::phase(pod) == "Succeeded");
@@ -71,18 +71,18 @@ impl<'a> View<'a> {
     fn indexes(&self, status: &JobStatus) -> Indexed {
         let completions = self.spec.completions.unwrap_or(0);
         let parse = |text: &Option<String>| Indexes::parse(text.as_deref().unwrap_or_default(), completions);
-        let of = |test: &dyn Fn(&Pod) -> bool| -> Indexes {
+        let of = |test: &dyn Fn(&KnownPod) -> bool| -> Indexes {
             self.pods.iter().filter(|pod| self.is_tracked(pod) && test(pod)).filter_map(|pod| index_of(pod)).collect()
         };
         let counted = parse(&status.completed_indexes);
         let succeeded = counted.union(&of(&|pod| pods::phase(pod) == "Succeeded"));
         let limit = self.spec.backoff_limit_per_index;
         let failed = limit.map(|limit| parse(&status.failed_indexes).union(&of(&|pod| self.fails_index(pod, limit))));
-        let mut replaced: BTreeMap<i32, Arc<Pod>> = BTreeMap::new();
+        let mut replaced: BTreeMap<i32, Arc<KnownPod>> = BTreeMap::new();
         if let Some(failed) = &failed {
             let running: Indexes = self.active.iter().filter_map(|pod| index_of(pod)).collect();
             let open = |index: i32| !succeeded.contains(index) && !failed.contains(index) && !running.contains(index);
-            let order = |pod: &Pod| (all_index_failures(pod), failures::finished_at(pod));
+            let order = |pod: &KnownPod| (all_index_failures(pod), failures::finished_at(pod));
             for pod in self.pods.iter().filter(|pod| self.is_tracked(pod) && self.is_failed(pod)) {
                 let Some(index) = index_of(pod).filter(|&index| open(index)) else { continue };
                 if replaced.get(&index).is_none_or(|other| order(other) <= order(pod)) {
@@ -93,7 +93,7 @@ impl<'a> View<'a> {
         Indexed { counted, succeeded, failed, replaced }
     }
 
-    fn fails_index(&self, pod: &Pod, limit: i32) -> bool {
+    fn fails_index(&self, pod: &KnownPod, limit: i32) -> bool {
         self.is_failed(pod)
             && match self.judge(pod) {
                 Verdict::FailIndex => true,
@@ -102,12 +102,12 @@ impl<'a> View<'a> {
             }
     }
 
-    pub fn judge(&self, pod: &Pod) -> Verdict {
+    pub fn judge(&self, pod: &KnownPod) -> Verdict {
         failures::judge(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
     /// A pod that is being deleted has failed too, unless only really failed ones are replaced.
-    pub fn is_failed(&self, pod: &Pod) -> bool {
+    pub fn is_failed(&self, pod: &KnownPod) -> bool {
         match pods::phase(pod) {
             "Failed" => true,
             "Succeeded" => false,
@@ -120,11 +120,11 @@ impl<'a> View<'a> {
     }
 
     /// Whether a pod is still to be counted: it has the finalizer and, where that matters, an index of this job.
-    fn is_tracked(&self, pod: &Pod) -> bool {
+    fn is_tracked(&self, pod: &KnownPod) -> bool {
         has_finalizer(pod) && self.is_in_range(pod)
     }
 
-    pub fn is_in_range(&self, pod: &Pod) -> bool {
+    pub fn is_in_range(&self, pod: &KnownPod) -> bool {
         !is_indexed(self.spec) || index_of(pod).is_some_and(|index| index < self.spec.completions.unwrap_or(0))
     }
 
@@ -139,11 +139,11 @@ pub fn uncounted(status: &JobStatus) -> (&[String], &[String]) {
     (noted.succeeded.as_deref().unwrap_or_default(), noted.failed.as_deref().unwrap_or_default())
 }
 
-pub fn contains_uid(uids: &[String], pod: &Pod) -> bool {
+pub fn contains_uid(uids: &[String], pod: &KnownPod) -> bool {
     pod.metadata.uid.as_ref().is_some_and(|uid| uids.contains(uid))
 }
 
-pub fn has_finalizer(pod: &Pod) -> bool {
+pub fn has_finalizer(pod: &KnownPod) -> bool {
     pod.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == TRACKING)
 }
 
@@ -151,16 +151,16 @@ pub fn is_indexed(spec: &JobSpec) -> bool {
     spec.completion_mode.as_deref() == Some("Indexed")
 }
 
-pub fn annotated(pod: &Pod, key: &str) -> Option<i32> {
+pub fn annotated(pod: &KnownPod, key: &str) -> Option<i32> {
     pod.metadata.annotations.as_ref()?.get(key)?.parse().ok().filter(|number| *number >= 0)
 }
 
-pub fn index_of(pod: &Pod) -> Option<i32> {
+pub fn index_of(pod: &KnownPod) -> Option<i32> {
     annotated(pod, INDEX)
 }
 
 /// How often a pod's index had failed before it.
-pub fn all_index_failures(pod: &Pod) -> i32 {
+pub fn all_index_failures(pod: &KnownPod) -> i32 {
     annotated(pod, INDEX_FAILURES).unwrap_or(0).saturating_add(annotated(pod, INDEX_IGNORED).unwrap_or(0))
 }
 

@@ -4,7 +4,7 @@ mod plan;
 
 use std::time::Duration;
 
-use api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
+use api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
 use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use kube::api::{DeleteParams, ListParams, PostParams};
 
@@ -12,6 +12,7 @@ use self::plan::Round;
 use crate::common::discovery::{self, Resource};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
+use crate::known::KnownPod;
 
 const FINALIZER: &str = "kubernetes";
 
@@ -84,7 +85,7 @@ impl NamespaceController {
             *round.finalizers.entry(finalizer.clone()).or_default() += 1;
         }
         if is_pods(resource) {
-            let pods = Api::<Pod>::namespaced(self.client.clone(), namespace).list(&ListParams::default()).await?;
+            let pods = Api::<KnownPod>::namespaced(self.client.clone(), namespace).list(&ListParams::default()).await?;
             let grace = pods.items.iter().filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds);
             round.grace_seconds = grace.max().unwrap_or(0);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::coordination::v1::Lease;
-use api::core::v1::{Node, NodeStatus, Pod};
+use api::core::v1::{Node, NodeStatus};
 use api::meta::v1::Time;
 use client::limit::TokenBucket;
 use client::{Api, Client, EventType, Informer, Recorder, WorkQueue};
@@ -23,6 +23,7 @@ use crate::common::pods;
 use crate::common::taints::{NOT_READY, UNREACHABLE};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 use crate::tainteviction::{BY_NODE, by_node};
 
 const SERVICE_ACCOUNT: &str = "node-controller";
@@ -54,7 +55,7 @@ impl fmt::Display for Key {
 pub struct NodeLifecycle {
     nodes: Informer<Node>,
     leases: Informer<Lease>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
     settings: Settings,
@@ -74,7 +75,7 @@ struct Heartbeat {
 
 impl NodeLifecycle {
     pub fn new(context: &Context, settings: Settings) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_NODE, by_node);
         Self {
             nodes: context.informer(),
@@ -212,7 +213,7 @@ impl NodeLifecycle {
             let key = client::key_of(&**pod);
             let condition = json!({"type": "Ready", "status": "False", "lastTransitionTime": Time(base::clock::now())});
             let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": [condition]}});
-            let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+            let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
             match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map_err(Error::from) {
                 Err(error) if !error.is_not_found() && !error.is_conflict() => return Err(error),
                 Err(_) => {}

@@ -2,17 +2,18 @@
 //! has pods (pkg/controller/volume/pvcprotection, pvprotection, vacprotection, podgroupprotection). Admission sets the finalizers, these controllers take
 //! them away.
 
-use api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::meta::v1::ObjectMeta;
 use api::scheduling::v1alpha2::PodGroup;
 use api::storage::v1::VolumeAttributesClass;
-use api::volumes::{claims_of, volume_phase};
+use api::volumes::volume_phase;
 use client::{Api, Client, Delta, Informer, ObjectKey, WorkQueue};
 use kube::api::{ListParams, PostParams};
 
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 
 const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
@@ -46,7 +47,7 @@ fn unless_gone<T>(written: kube::Result<T>) -> Result<Next> {
 
 pub struct ClaimProtection {
     claims: Informer<PersistentVolumeClaim>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
 }
 
@@ -57,12 +58,12 @@ impl ClaimProtection {
 
     /// A pod without a node does not count: the kubelet starts none whose claim is being deleted.
     async fn is_used(&self, key: &ObjectKey) -> Result<bool> {
-        let uses = |pod: &Pod| pods::node_name(pod).is_some() && claims_of(pod).any(|(name, _)| name == key.name);
+        let uses = |pod: &KnownPod| pods::node_name(pod).is_some() && pod.claims().any(|(name, _)| name == key.name);
         if self.pods.list_in(&key.namespace).iter().any(|pod| uses(pod)) {
             return Ok(true);
         }
         // The cache may not know the newest pod, and this cannot be taken back.
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace).list(&ListParams::default()).await?;
+        let pods = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace).list(&ListParams::default()).await?;
         Ok(pods.items.iter().any(uses))
     }
 }
@@ -81,7 +82,7 @@ impl Controller for ClaimProtection {
         self.pods.on_change(move |delta| {
             let pod = delta.object();
             if matches!(delta, Delta::Deleted(_)) {
-                claims_of(pod).for_each(|(name, _)| on.add(ObjectKey::new(pod.metadata.namespace.clone().unwrap_or_default(), name)));
+                pod.claims().for_each(|(name, _)| on.add(ObjectKey::new(pod.metadata.namespace.clone().unwrap_or_default(), name)));
             }
         });
     }
@@ -109,11 +110,11 @@ impl Controller for ClaimProtection {
 
 pub struct GroupProtection {
     groups: Informer<PodGroup>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
 }
 
-fn group_of(pod: &Pod) -> Option<&str> {
+fn group_of(pod: &KnownPod) -> Option<&str> {
     pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_deref()
 }
 
@@ -123,12 +124,12 @@ impl GroupProtection {
     }
 
     async fn has_pods(&self, key: &ObjectKey) -> Result<bool> {
-        let belongs = |pod: &Pod| group_of(pod) == Some(&key.name) && !pods::is_finished(pod);
+        let belongs = |pod: &KnownPod| group_of(pod) == Some(&key.name) && !pods::is_finished(pod);
         if self.pods.list_in(&key.namespace).iter().any(|pod| belongs(pod)) {
             return Ok(true);
         }
         // The cache may not know the newest pod, and this cannot be taken back.
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace).list(&ListParams::default()).await?;
+        let pods = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace).list(&ListParams::default()).await?;
         Ok(pods.items.iter().any(belongs))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::{Node, Pod};
+use api::core::v1::Node;
 use client::{Api, Client, Informer, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 
 const INTERVAL: Duration = Duration::from_secs(20);
 /// How long a node must be missing before its pods go.
@@ -21,7 +22,7 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 pub struct PodGc {
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     nodes: Informer<Node>,
     client: Client,
     threshold: usize,
@@ -31,15 +32,15 @@ pub struct PodGc {
 
 #[derive(Debug, Default)]
 struct Plan {
-    delete: Vec<Arc<Pod>>,
+    delete: Vec<Arc<KnownPod>>,
     /// Nodes to look up in the API before their pods go.
     missing: HashSet<String>,
 }
 
 /// `threshold` of zero keeps all finished pods.
-fn plan(all: &[Arc<Pod>], nodes: &HashMap<String, Arc<Node>>, threshold: usize) -> Plan {
+fn plan(all: &[Arc<KnownPod>], nodes: &HashMap<String, Arc<Node>>, threshold: usize) -> Plan {
     let mut plan = Plan::default();
-    let mut finished: Vec<&Arc<Pod>> = all.iter().filter(|pod| pods::is_finished(pod)).collect();
+    let mut finished: Vec<&Arc<KnownPod>> = all.iter().filter(|pod| pods::is_finished(pod)).collect();
     if threshold > 0 && finished.len() > threshold {
         finished.sort_by_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.metadata.name.clone()));
         finished.truncate(finished.len() - threshold);
@@ -61,7 +62,7 @@ fn plan(all: &[Arc<Pod>], nodes: &HashMap<String, Arc<Node>>, threshold: usize) 
     plan
 }
 
-fn orphaned(pod: &Pod) -> Value {
+fn orphaned(pod: &KnownPod) -> Value {
     pods::disrupted(pod, "DeletionByPodGC", "PodGC: node no longer exists", base::clock::now())
 }
 
@@ -96,9 +97,9 @@ impl PodGc {
     }
 
     /// What has not ended fails first: there may be a finalizer, and nobody else who says so. `condition`: why.
-    async fn delete(&self, pod: &Pod, condition: Option<Value>) -> Result<()> {
+    async fn delete(&self, pod: &KnownPod, condition: Option<Value>) -> Result<()> {
         let key = client::key_of(pod);
-        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         tracing::info!(pod = %key, "deleting a pod that nobody else will");
         if !pods::is_finished(pod) {
             let conditions: Vec<Value> = condition.into_iter().collect();
@@ -162,7 +163,7 @@ mod tests {
         scripted.was_disrupted("DeletionByPodGC", "PodGC: node no longer exists");
     }
 
-    fn pod(name: &str, node: Option<&str>, phase: &str, deleting: bool, created: &str) -> Arc<Pod> {
+    fn pod(name: &str, node: Option<&str>, phase: &str, deleting: bool, created: &str) -> Arc<KnownPod> {
         let deleted = deleting.then_some("2026-01-01T00:00:00Z");
         let pod = json!({"metadata": {"name": name, "deletionTimestamp": deleted, "creationTimestamp": format!("2026-01-0{created}T00:00:00Z")},
             "spec": {"nodeName": node, "containers": []}, "status": {"phase": phase}});

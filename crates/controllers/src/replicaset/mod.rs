@@ -20,6 +20,7 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, pods, status, template};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 /// A kind that is a ReplicaSet in all but name. As upstream, one controller serves both.
@@ -54,7 +55,7 @@ impl Set for ReplicaSet {
 
 pub struct ReplicaSetController<K> {
     sets: Informer<K>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
     /// Writes to pods, and to the set's own status.
@@ -64,7 +65,7 @@ pub struct ReplicaSetController<K> {
 
 impl<K: Set> ReplicaSetController<K> {
     pub fn new(context: &Context) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_CONTROLLER, by_controller);
         let sets = context.informer::<K>();
         sets.index(BY_CONTROLLER, by_controller);
@@ -98,7 +99,7 @@ impl<K: Set> ReplicaSetController<K> {
     }
 
     async fn apply(&self, key: &ObjectKey, set: &K, plan: &Plan, template: Option<&PodTemplateSpec>) -> Result<()> {
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let pods = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         let owner = client::owner_reference(set);
         let parents = Api::namespaced(self.client.clone(), &key.namespace);
         let family = Family { parent: set, key, parents, children: pods.clone(), written: &self.written };
@@ -109,12 +110,13 @@ impl<K: Set> ReplicaSetController<K> {
             // One that is gone meanwhile wakes the set again.
             family.change(&owner, pod, adopt).await?;
         }
-        self.create(key, set, plan, template, &pods).await?;
+        self.create(key, set, plan, template).await?;
         self.delete(key, set, plan, &pods).await
     }
 
-    async fn create(&self, key: &ObjectKey, set: &K, plan: &Plan, template: Option<&PodTemplateSpec>, pods: &Api<Pod>) -> Result<()> {
+    async fn create(&self, key: &ObjectKey, set: &K, plan: &Plan, template: Option<&PodTemplateSpec>) -> Result<()> {
         let Some(template) = template.filter(|_| plan.create > 0) else { return Ok(()) };
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
         let pod = template::pod(template, client::owner_reference(set));
         let regarding = client::object_ref(set);
         let one = async |_| match pods.create_briefly(&PostParams::default(), &pod).await {
@@ -138,7 +140,7 @@ impl<K: Set> ReplicaSetController<K> {
         }
     }
 
-    async fn delete(&self, key: &ObjectKey, set: &K, plan: &Plan, pods: &Api<Pod>) -> Result<()> {
+    async fn delete(&self, key: &ObjectKey, set: &K, plan: &Plan, pods: &Api<KnownPod>) -> Result<()> {
         let regarding = client::object_ref(set);
         let one = async |index: usize| {
             let pod = &plan.delete[index];
@@ -223,6 +225,6 @@ impl<K: Set> Controller for ReplicaSetController<K> {
     }
 }
 
-fn selects<K: Set>(set: &K, pod: &Pod) -> bool {
+fn selects<K: Set>(set: &K, pod: &KnownPod) -> bool {
     set.selector().is_some_and(|selector| selector.matches_opt(pod.metadata.labels.as_ref()))
 }

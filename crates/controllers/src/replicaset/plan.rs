@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
-use api::core::v1::Pod;
 use api::meta::v1::Time;
 use api::selector::Selector;
 use jiff::Timestamp;
 
 use crate::common::owners::{Claim, claim};
 use crate::common::pods;
+use crate::known::KnownPod;
 
 /// Pods created or deleted in one go.
 pub const BURST: usize = 500;
@@ -20,21 +20,21 @@ pub struct Snapshot {
     pub set: Arc<ReplicaSet>,
     pub selector: Selector,
     /// All pods of the namespace that the set owns or could adopt.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<KnownPod>>,
     /// Active pods of all sets with the same owner, for spreading deletions over nodes.
-    pub related: Vec<Arc<Pod>>,
+    pub related: Vec<Arc<KnownPod>>,
 }
 
 #[derive(Debug, Default)]
 pub struct Plan {
-    pub adopt: Vec<Arc<Pod>>,
-    pub release: Vec<Arc<Pod>>,
+    pub adopt: Vec<Arc<KnownPod>>,
+    pub release: Vec<Arc<KnownPod>>,
     pub create: usize,
     /// How many of them at once, to begin with.
     pub first_batch: usize,
-    pub delete: Vec<Arc<Pod>>,
+    pub delete: Vec<Arc<KnownPod>>,
     /// The pods that count for the status: claimed and active.
-    pub active: Vec<Arc<Pod>>,
+    pub active: Vec<Arc<KnownPod>>,
     pub terminating: usize,
 }
 
@@ -73,7 +73,7 @@ pub fn wanted_replicas(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
 }
 
-fn surplus(active: &[Arc<Pod>], wanted: usize, related: &[Arc<Pod>], now: Timestamp) -> Vec<Arc<Pod>> {
+fn surplus(active: &[Arc<KnownPod>], wanted: usize, related: &[Arc<KnownPod>], now: Timestamp) -> Vec<Arc<KnownPod>> {
     let count = active.len().saturating_sub(wanted).min(BURST);
     if count == 0 {
         return Vec::new();
@@ -85,7 +85,7 @@ fn surplus(active: &[Arc<Pod>], wanted: usize, related: &[Arc<Pod>], now: Timest
     }
     let mut on_node: HashMap<&str, usize> = HashMap::new();
     related.iter().filter_map(|pod| pods::node_name(pod)).for_each(|node| *on_node.entry(node).or_default() += 1);
-    let rank = |pod: &Pod| pods::node_name(pod).and_then(|node| on_node.get(node)).copied().unwrap_or(0);
+    let rank = |pod: &KnownPod| pods::node_name(pod).and_then(|node| on_node.get(node)).copied().unwrap_or(0);
     pods::sort_for_deletion(&mut pods, rank, now);
     pods.truncate(count);
     pods
@@ -96,7 +96,7 @@ pub fn status(set: &ReplicaSet, plan: &Plan, failure: Option<&str>, now: Timesta
     let min_ready = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
     let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref()).and_then(|template| template.metadata.as_ref());
     let template_labels = template.and_then(|meta| meta.labels.as_ref()).map(Selector::from_map).unwrap_or_else(Selector::everything);
-    let count = |test: &dyn Fn(&Pod) -> bool| Some(number(plan.active.iter().filter(|pod| test(pod)).count()));
+    let count = |test: &dyn Fn(&KnownPod) -> bool| Some(number(plan.active.iter().filter(|pod| test(pod)).count()));
 
     let old = set.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let surplus = i64::try_from(plan.active.len()).unwrap_or(i64::MAX) - i64::from(wanted_replicas(set));

@@ -29,7 +29,7 @@ fn set(replicas: i32) -> ReplicaSet {
 }
 
 /// `name[:trait]...` where a trait is `orphan`, `foreign`, `unlabelled`, `deleting`, `failed`, `ready`, or a node as `@node`.
-fn pod(text: &str) -> Arc<Pod> {
+fn pod(text: &str) -> Arc<KnownPod> {
     let mut parts = text.split(':');
     let name = parts.next().unwrap_or_default();
     let reference = |uid: &str| OwnerReference { uid: uid.into(), controller: Some(true), ..OwnerReference::default() };
@@ -60,18 +60,18 @@ fn pod(text: &str) -> Arc<Pod> {
             node => spec.node_name = Some(node.trim_start_matches('@').into()),
         }
     }
-    Arc::new(pod)
+    Arc::new(KnownPod::from(&pod))
 }
 
 fn snapshot(replicas: i32, pods: &[&str]) -> Snapshot {
-    let pods: Vec<Arc<Pod>> = pods.iter().map(|text| pod(text)).collect();
+    let pods: Vec<Arc<KnownPod>> = pods.iter().map(|text| pod(text)).collect();
     Snapshot { set: Arc::new(set(replicas)), selector: Selector::from_map(&labels()), related: pods.clone(), pods }
 }
 
 /// What a plan does, as `create N`, `delete NAME`, `adopt NAME`, `release NAME`.
 fn check(replicas: i32, pods: &[&str], expected: &[&str]) {
     let plan = plan::plan(&snapshot(replicas, pods), now());
-    let name = |pod: &Arc<Pod>| pod.metadata.name.clone().unwrap_or_default();
+    let name = |pod: &Arc<KnownPod>| pod.metadata.name.clone().unwrap_or_default();
     let mut done: Vec<String> = plan.adopt.iter().map(|pod| format!("adopt {}", name(pod))).collect();
     done.extend(plan.release.iter().map(|pod| format!("release {}", name(pod))));
     done.extend((plan.create > 0).then(|| format!("create {}", plan.create)));

@@ -4,7 +4,6 @@ mod plan;
 
 use std::sync::Arc;
 
-use api::core::v1::Pod;
 use api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
 use api::scheduling::v1alpha2::PodGroup;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
@@ -14,6 +13,7 @@ use serde_json::json;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
+use crate::known::KnownPod;
 use plan::{Free, claims_of, made_for};
 
 const SERVICE_ACCOUNT: &str = "resource-claim-controller";
@@ -36,7 +36,7 @@ impl std::fmt::Display for Key {
 }
 
 pub struct ResourceClaims {
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     claims: Informer<ResourceClaim>,
     templates: Informer<ResourceClaimTemplate>,
     /// With the feature gate DRAWorkloadResourceClaims: pods of a group may share claims.
@@ -58,7 +58,7 @@ impl ResourceClaims {
     }
 
     /// Makes the claims that the pod still lacks, and names them in its status.
-    async fn serve(&self, pod: &Pod, key: &ObjectKey) -> Result<()> {
+    async fn serve(&self, pod: &KnownPod, key: &ObjectKey) -> Result<()> {
         let mut named = Vec::new();
         for (name, template) in claims_of(pod) {
             let claim = match self.group_with(pod, name, template) {
@@ -75,7 +75,7 @@ impl ResourceClaims {
         let shown = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.as_ref()).map_or(0, Vec::len);
         if named.len() > shown {
             let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"resourceClaimStatuses": named}});
-            let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+            let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
             match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(&patch)).await.map_err(Error::from) {
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
@@ -89,7 +89,7 @@ impl ResourceClaims {
     }
 
     /// The pod's group, if it has this very claim for all of its pods.
-    fn group_with(&self, pod: &Pod, name: &str, template: &str) -> Option<Arc<PodGroup>> {
+    fn group_with(&self, pod: &KnownPod, name: &str, template: &str) -> Option<Arc<PodGroup>> {
         let of = pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_ref()?;
         let group = self.groups.as_ref()?.get(pod.metadata.namespace.as_deref(), of)?;
         let is_shared = plan::claims_of_group(&group).any(|shared| shared == (name, template));
@@ -141,11 +141,11 @@ impl ResourceClaims {
 
     /// Whether the pod still needs its claims.
     async fn is_user(&self, namespace: &str, name: &str, uid: &str) -> Result<bool> {
-        let uses = |pod: &Pod| pod.metadata.uid.as_deref() == Some(uid) && !pods::is_finished(pod);
+        let uses = |pod: &KnownPod| pod.metadata.uid.as_deref() == Some(uid) && !pods::is_finished(pod);
         match self.pods.get(Some(namespace), name) {
             Some(pod) if pod.metadata.uid.as_deref() == Some(uid) => Ok(uses(&pod)),
             // The cache may not know the newest pod, and its devices must not go to another one.
-            _ => Ok(Api::<Pod>::namespaced(self.client.clone(), namespace).get_opt(name).await?.is_some_and(|pod| uses(&pod))),
+            _ => Ok(Api::<KnownPod>::namespaced(self.client.clone(), namespace).get_opt(name).await?.is_some_and(|pod| uses(&pod))),
         }
     }
 
@@ -241,7 +241,7 @@ impl Controller for ResourceClaims {
         self.templates.on_change(move |delta| {
             let Some(template) = delta.current() else { return };
             let key = client::key_of(&**template);
-            let wants = |pod: &&Arc<Pod>| claims_of(pod).any(|(_, template)| template == key.name);
+            let wants = |pod: &&Arc<KnownPod>| claims_of(pod).any(|(_, template)| template == key.name);
             pods.list_in(&key.namespace).iter().filter(wants).for_each(|pod| on.add(Key::Pod(client::key_of(&**pod))));
         });
     }

@@ -1,18 +1,19 @@
 //! What a claim from a template is, and what becomes of a claim that pods have left. Pure.
 
-use api::core::v1::Pod;
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use api::scheduling::v1alpha2::PodGroup;
 use api::volumes::{annotate, annotation};
 use client::Object;
 
+use crate::known::KnownPod;
+
 const POD_CLAIM: &str = "resource.kubernetes.io/pod-claim-name";
 /// Keeps a claim while it has devices; whoever allocated them set it.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 
 /// The pod's claims that are to be made: their names in the pod, and the templates.
-pub fn claims_of(pod: &Pod) -> impl Iterator<Item = (&str, &str)> {
+pub fn claims_of(pod: &KnownPod) -> impl Iterator<Item = (&str, &str)> {
     let all = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
     all.filter_map(|claim| Some((claim.name.as_str(), claim.resource_claim_template_name.as_deref()?)))
 }
@@ -22,7 +23,7 @@ pub fn owner(claim: &ResourceClaim) -> Option<&OwnerReference> {
 }
 
 /// Which of the pod's claims this is; `None` if it was not made for the pod.
-pub fn made_for<'c>(claim: &'c ResourceClaim, pod: &Pod) -> Option<&'c str> {
+pub fn made_for<'c>(claim: &'c ResourceClaim, pod: &KnownPod) -> Option<&'c str> {
     owner(claim).filter(|owner| Some(&owner.uid) == pod.metadata.uid.as_ref())?;
     annotation(&claim.metadata, POD_CLAIM)
 }
@@ -97,7 +98,7 @@ mod tests {
     fn made_from_a_template() {
         let wanted = json!([{"name": "gpu", "resourceClaimTemplateName": "t"}, {"name": "own", "resourceClaimName": "c"}]);
         let pod = json!({"metadata": {"name": "p", "uid": "u"}, "spec": {"containers": [], "resourceClaims": wanted.clone()}});
-        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let pod: KnownPod = serde_json::from_value(pod).unwrap();
         assert_eq!(claims_of(&pod).collect::<Vec<_>>(), [("gpu", "t")]);
         let template = json!({"metadata": {}, "spec": {"metadata": {"labels": {"a": "b"}}, "spec": {}}});
         let template: ResourceClaimTemplate = serde_json::from_value(template).unwrap();

@@ -5,10 +5,10 @@ mod plan;
 mod usage;
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::core::v1::{Pod, ResourceQuota};
+use api::core::v1::ResourceQuota;
 use api::quota::Usage;
 use base::Tasks;
 use client::watch::{Step, follow};
@@ -17,20 +17,21 @@ use parking_lot::Mutex;
 
 use self::plan::Counted;
 use self::usage::Counter;
-use crate::common::discovery::{Metadata, Resource};
+use crate::common::discovery::{self, Metadata, Resource};
 use crate::common::{pods, status};
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 /// After a correction: what was charged but not yet stored while the objects were counted is there by then.
 const COUNT_AGAIN: Duration = Duration::from_secs(10);
-/// A resource that is not there may come with a CustomResourceDefinition.
+/// A resource that is not there may come to an aggregated server, without a word.
 const DISCOVER_AGAIN: Duration = Duration::from_secs(30);
 
 pub struct ResourceQuotaController {
     quotas: Informer<ResourceQuota>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     client: Client,
     counter: Counter,
     own: Written,
@@ -39,6 +40,8 @@ pub struct ResourceQuotaController {
     queue: Mutex<WorkQueue<ObjectKey>>,
     /// A watch for every resource but pods that a quota counts. They keep no objects.
     watches: Mutex<HashMap<Counted, Tasks>>,
+    /// The quotas that count a resource which is not there; nobody listens for new resources until there is one.
+    waiting: OnceLock<Arc<Mutex<BTreeSet<ObjectKey>>>>,
 }
 
 impl ResourceQuotaController {
@@ -54,7 +57,22 @@ impl ResourceQuotaController {
             tasks: context.tasks.clone(),
             queue: Mutex::default(),
             watches: Mutex::default(),
+            waiting: OnceLock::new(),
         }
+    }
+
+    fn wait_for_resources(&self, key: &ObjectKey) {
+        let listen = || {
+            let waiting = Arc::new(Mutex::new(BTreeSet::new()));
+            let shared = (self.client.clone(), self.queue.lock().clone(), waiting.clone());
+            self.tasks.spawn_restarting("quota discovery", move || {
+                let (client, queue, waiting) = shared.clone();
+                let look = move || std::mem::take(&mut *waiting.lock()).into_iter().for_each(|key| queue.add(key));
+                async move { discovery::follow_changes(&client, look).await }
+            });
+            waiting
+        };
+        self.waiting.get_or_init(listen).lock().insert(key.clone());
     }
 
     fn watch_resource(&self, counted: &Counted, resource: &Resource) {
@@ -168,7 +186,11 @@ impl Controller for ResourceQuotaController {
                 self.watch_resource(counted, &resource);
             }
         }
-        let mut next = if known.len() < counted.len() { DISCOVER_AGAIN.min(self.sync_period) } else { self.sync_period };
+        let mut next = self.sync_period;
+        if known.len() < counted.len() {
+            self.wait_for_resources(key);
+            next = next.min(DISCOVER_AGAIN);
+        }
         if let Some(status) = plan::plan(&quota, &known, &found) {
             // With its resource version: a charge since then is not lost, the objects are counted again.
             let new = ResourceQuota { status: Some(status), ..(*quota).clone() };

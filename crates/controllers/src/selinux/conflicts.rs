@@ -1,6 +1,8 @@
 //! What a pod wants of a volume's SELinux label, and what two pods cannot both have. Pure.
 
-use api::core::v1::{Container, Pod, SELinuxOptions};
+use api::core::v1::{Container, SELinuxOptions};
+
+use crate::known::KnownPod;
 
 /// How a pod uses a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +25,7 @@ fn label_of(options: &SELinuxOptions) -> [String; 4] {
 }
 
 /// `labelled`: the volume can be mounted with a label.
-pub fn use_of(pod: &Pod, volume: &str, labelled: bool) -> Use {
+pub fn use_of(pod: &KnownPod, volume: &str, labelled: bool) -> Use {
     let Some(spec) = &pod.spec else { return Use::As { label: Default::default(), recursive: true } };
     let own = |container: &Container| container.security_context.as_ref().and_then(|context| context.se_linux_options.clone());
     let of_pod = spec.security_context.as_ref().and_then(|context| context.se_linux_options.clone());
@@ -79,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    fn pod(levels: &[Option<&str>], context: Value) -> Pod {
+    fn pod(levels: &[Option<&str>], context: Value) -> KnownPod {
         let options = |level: &str| json!({"seLinuxOptions": {"level": level}});
         let container = |(at, level): (usize, &Option<&str>)| {
             json!({"name": at.to_string(), "securityContext": level.map(options),
@@ -91,7 +93,7 @@ mod tests {
 
     #[test]
     fn pods_that_cannot_share() {
-        let check = |one: Pod, other: Pod, labelled: bool, wanted: &[&str]| {
+        let check = |one: KnownPod, other: KnownPod, labelled: bool, wanted: &[&str]| {
             let found = between(&use_of(&one, "data", labelled), &use_of(&other, "data", labelled));
             assert_eq!(found.iter().map(Conflict::reason).collect::<Vec<_>>(), wanted);
         };

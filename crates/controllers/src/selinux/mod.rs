@@ -5,20 +5,21 @@ mod conflicts;
 
 use std::sync::Arc;
 
-use api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use api::core::v1::{PersistentVolume, PersistentVolumeClaim, Volume};
 use api::storage::v1::CSIDriver;
-use api::volumes::{claims_of, volume_name, volume_spec};
+use api::volumes::{volume_name, volume_spec};
 use client::{EventType, Informer, ObjectKey, Recorder, WorkQueue};
 
 use self::conflicts::{Conflict, Use, between, use_of};
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
+use crate::known::KnownPod;
 
 const SERVICE_ACCOUNT: &str = "selinux-warning-controller";
 
 pub struct SeLinuxWarnings {
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     claims: Informer<PersistentVolumeClaim>,
     volumes: Informer<PersistentVolume>,
     drivers: Informer<CSIDriver>,
@@ -26,9 +27,9 @@ pub struct SeLinuxWarnings {
 }
 
 /// The pods that use the claim.
-fn keys_of(claim: &PersistentVolumeClaim, pods: &Informer<Pod>) -> Vec<ObjectKey> {
+fn keys_of(claim: &PersistentVolumeClaim, pods: &Informer<KnownPod>) -> Vec<ObjectKey> {
     let key = client::key_of(claim);
-    let uses = |pod: &Arc<Pod>| claims_of(pod).any(|(name, _)| name == key.name);
+    let uses = |pod: &Arc<KnownPod>| pod.claims().any(|(name, _)| name == key.name);
     pods.list_in(&key.namespace).iter().filter(|pod| uses(pod)).map(|pod| client::key_of(&**pod)).collect()
 }
 
@@ -56,7 +57,7 @@ impl SeLinuxWarnings {
     }
 
     /// Compares how the pod uses the claim with how others do, and tells both.
-    fn check(&self, pod: &Arc<Pod>, volume: &str, claim: &str, labelled: bool) {
+    fn check(&self, pod: &Arc<KnownPod>, volume: &str, claim: &str, labelled: bool) {
         let own = use_of(pod, volume, labelled);
         if own == Use::Several {
             let note = format!("Volume {volume:?} is mounted twice with different SELinux labels inside this pod");
@@ -72,17 +73,17 @@ impl SeLinuxWarnings {
         }
     }
 
-    fn tell(&self, pod: &Pod, other: &Pod, conflict: &Conflict) {
+    fn tell(&self, pod: &KnownPod, other: &KnownPod, conflict: &Conflict) {
         let note = conflict.message(other.metadata.name.as_deref().unwrap_or_default());
         self.recorder.event(&client::object_ref(pod), EventType::Normal, conflict.reason(), "", note);
     }
 }
 
 /// The volumes that are claims, with the names of these.
-fn volumes_of(pod: &Pod) -> Vec<(&str, String)> {
+fn volumes_of(pod: &KnownPod) -> Vec<(&str, String)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let is_claim = |volume: &&Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
-    volumes.filter(is_claim).map(|volume| volume.name.as_str()).zip(claims_of(pod).map(|(claim, _)| claim)).collect()
+    volumes.filter(is_claim).map(|volume| volume.name.as_str()).zip(pod.claims().map(|(claim, _)| claim)).collect()
 }
 
 impl Controller for SeLinuxWarnings {
@@ -110,7 +111,7 @@ impl Controller for SeLinuxWarnings {
         self.drivers.on_change(move |delta| {
             let mounts = |driver: Option<&Arc<CSIDriver>>| driver.is_some_and(|driver| driver.spec.se_linux_mount == Some(true));
             if mounts(delta.old()) != mounts(delta.current()) {
-                pods.list().iter().filter(|pod| claims_of(pod).next().is_some()).for_each(|pod| on.add(client::key_of(&**pod)));
+                pods.list().iter().filter(|pod| pod.claims().next().is_some()).for_each(|pod| on.add(client::key_of(&**pod)));
             }
         });
     }

@@ -2,8 +2,10 @@
 //! `persistentVolumeClaimRetentionPolicy` says (pkg/controller/statefulset/stateful_set_utils.go, KEP-1847). Pure.
 
 use api::apps::v1::StatefulSet;
-use api::core::v1::{PersistentVolumeClaim, Pod};
+use api::core::v1::PersistentVolumeClaim;
 use api::meta::v1::{ObjectMeta, OwnerReference};
+
+use crate::known::KnownPod;
 
 pub fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
     set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
@@ -44,7 +46,7 @@ fn same(one: &OwnerReference, other: &OwnerReference) -> bool {
 }
 
 /// The owners that the claim of an existing pod should have; `None` if it is as it should be, or not to be touched.
-pub fn new_owners(set: &StatefulSet, pod: &Pod, scaled_away: bool, claim: &PersistentVolumeClaim) -> Option<Vec<OwnerReference>> {
+pub fn new_owners(set: &StatefulSet, pod: &KnownPod, scaled_away: bool, claim: &PersistentVolumeClaim) -> Option<Vec<OwnerReference>> {
     let (by_set, by_pod) = (client::owner_reference(set), client::owner_reference(pod));
     let known = claim.metadata.owner_references.clone().unwrap_or_default();
     let (ours, mut owners): (Vec<_>, Vec<_>) = known.into_iter().partition(|owner| same(owner, &by_set) || same(owner, &by_pod));

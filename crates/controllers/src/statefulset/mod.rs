@@ -23,6 +23,7 @@ use crate::common::history::{self, Current};
 use crate::common::{batch, pods, status};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
+use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "statefulset-controller";
@@ -32,7 +33,7 @@ const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 pub struct StatefulSetController {
     sets: Informer<StatefulSet>,
     revisions: Informer<ControllerRevision>,
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     claims: Informer<PersistentVolumeClaim>,
     client: Client,
     recorder: Recorder,
@@ -45,7 +46,7 @@ pub struct StatefulSetController {
 
 impl StatefulSetController {
     pub fn new(context: &Context) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_CONTROLLER, by_controller);
         let revisions = context.informer::<ControllerRevision>();
         revisions.index(BY_CONTROLLER, by_controller);
@@ -104,7 +105,7 @@ impl StatefulSetController {
         revisions: &[Arc<ControllerRevision>],
         update: &ControllerRevision,
     ) -> Result<Snapshot> {
-        let family = Family { parent: &**set, key, parents: self.api(key), children: self.api::<Pod>(key), written: &self.written };
+        let family = Family { parent: &**set, key, parents: self.api(key), children: self.api::<KnownPod>(key), written: &self.written };
         let pods = family.claim_members(selector, &self.pods, |pod| pod::ordinal(set, pod).is_some()).await?;
         let known = set.status.as_ref().and_then(|status| status.current_revision.as_deref());
         let current = revisions.iter().find(|revision| Some(history::name_of(revision)) == known).map_or(update, |revision| &**revision);
@@ -150,7 +151,7 @@ impl StatefulSetController {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             let labels: HashMap<_, _> = pod::identity(name, *ordinal).into();
             let patch = Patch::Merge(json!({"metadata": {"uid": pod.metadata.uid, "labels": labels}}));
-            let changed = self.api::<Pod>(key).patch(name, &PatchParams::default(), &patch).await;
+            let changed = self.api::<KnownPod>(key).patch(name, &PatchParams::default(), &patch).await;
             self.tell(set, "update", name, changed.as_ref().err().map(text).as_deref());
             self.written.changed(key, &changed?);
         }
@@ -213,10 +214,10 @@ impl StatefulSetController {
         }
     }
 
-    async fn delete(&self, key: &ObjectKey, set: &StatefulSet, pod: &Pod) -> Result<()> {
+    async fn delete(&self, key: &ObjectKey, set: &StatefulSet, pod: &KnownPod) -> Result<()> {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let only_this = Preconditions { uid: pod.metadata.uid.clone(), resource_version: None };
-        match self.api::<Pod>(key).delete(name, &DeleteParams::default().preconditions(only_this)).await {
+        match self.api::<KnownPod>(key).delete(name, &DeleteParams::default().preconditions(only_this)).await {
             Ok(_) => {
                 self.written.deleted(key, pod);
                 self.tell(set, "delete", name, None);

@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use super::claims;
 use super::pod::{self, Revision};
 use crate::common::pods;
+use crate::known::KnownPod;
 
 pub struct Snapshot {
     pub set: Arc<StatefulSet>,
@@ -21,7 +22,7 @@ pub struct Snapshot {
     pub current: Revision,
     pub update: Revision,
     /// The pods that the set owns.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<KnownPod>>,
     /// The volume claims of the namespace that the set's pods use, by name.
     pub claims: HashMap<String, Arc<PersistentVolumeClaim>>,
 }
@@ -37,9 +38,9 @@ pub struct NewPod {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub create: Vec<NewPod>,
-    pub delete: Vec<Arc<Pod>>,
+    pub delete: Vec<Arc<KnownPod>>,
     /// Pods that do not say which one they are.
-    pub relabel: Vec<(Arc<Pod>, i32)>,
+    pub relabel: Vec<(Arc<KnownPod>, i32)>,
     /// Claims that pending pods miss, with the pods' names.
     pub missing: Vec<(String, PersistentVolumeClaim)>,
     /// Claims that change their owners.
@@ -49,7 +50,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    fn deletes(&self, pod: &Arc<Pod>) -> bool {
+    fn deletes(&self, pod: &Arc<KnownPod>) -> bool {
         self.delete.iter().any(|other| Arc::ptr_eq(other, pod))
     }
 }
@@ -84,16 +85,17 @@ struct View<'a> {
     ordered: bool,
     partition: usize,
     /// A place per wanted ordinal.
-    places: Vec<(i32, Option<&'a Arc<Pod>>)>,
+    places: Vec<(i32, Option<&'a Arc<KnownPod>>)>,
     /// Pods beyond them, the highest ordinal first.
-    surplus: Vec<(i32, &'a Arc<Pod>)>,
+    surplus: Vec<(i32, &'a Arc<KnownPod>)>,
 }
 
 impl<'a> View<'a> {
     fn new(snapshot: &'a Snapshot, now: Timestamp) -> Self {
         let set = &snapshot.set;
         let wanted = pod::ordinals(set);
-        let mut by_ordinal: HashMap<i32, &Arc<Pod>> = snapshot.pods.iter().filter_map(|pod| Some((pod::ordinal(set, pod)?, pod))).collect();
+        let mut by_ordinal: HashMap<i32, &Arc<KnownPod>> =
+            snapshot.pods.iter().filter_map(|pod| Some((pod::ordinal(set, pod)?, pod))).collect();
         let places = wanted.map(|ordinal| (ordinal, by_ordinal.remove(&ordinal))).collect();
         let mut surplus: Vec<_> = by_ordinal.into_iter().collect();
         surplus.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
@@ -102,7 +104,7 @@ impl<'a> View<'a> {
         Self { snapshot, now, ordered, partition, places, surplus }
     }
 
-    fn is_available(&self, pod: &Pod) -> bool {
+    fn is_available(&self, pod: &KnownPod) -> bool {
         pods::phase(pod) == "Running" && !pods::is_terminating(pod) && pods::is_available(pod, min_ready(&self.snapshot.set), self.now)
     }
 
@@ -142,7 +144,7 @@ impl<'a> View<'a> {
     }
 
     /// Mends what is wrong with a pod. Whether it is as it should be, so that the next one may follow.
-    fn keep(&self, ordinal: i32, pod: &Arc<Pod>, plan: &mut Plan) -> bool {
+    fn keep(&self, ordinal: i32, pod: &Arc<KnownPod>, plan: &mut Plan) -> bool {
         // Whatever the pod's exit code says: a pod of a set runs for ever.
         if pods::is_finished(pod) {
             if !pods::is_terminating(pod) {
@@ -175,7 +177,7 @@ impl<'a> View<'a> {
         missing.map(|(template, _)| claims::new_claim(&self.snapshot.set, template, ordinal)).collect()
     }
 
-    fn own_claims(&self, ordinal: i32, pod: &Pod, scaled_away: bool, plan: &mut Plan) {
+    fn own_claims(&self, ordinal: i32, pod: &KnownPod, scaled_away: bool, plan: &mut Plan) {
         for claim in self.claims_of(ordinal).filter_map(|(_, claim)| claim) {
             if let Some(owners) = claims::new_owners(&self.snapshot.set, pod, scaled_away, claim) {
                 let mut claim = PersistentVolumeClaim::clone(claim);
@@ -209,7 +211,7 @@ impl<'a> View<'a> {
             return;
         }
         let places = self.places.get(self.partition..).unwrap_or_default().iter().rev().map(|(_, place)| *place);
-        let is_old = |pod: &Pod| pod::revision(pod) != Some(&self.snapshot.update.name);
+        let is_old = |pod: &KnownPod| pod::revision(pod) != Some(&self.snapshot.update.name);
         let Some(limit) = rolling(&self.snapshot.set).and_then(|rolling| rolling.max_unavailable.as_ref()) else {
             for place in places {
                 let Some(pod) = place.filter(|pod| !plan.deletes(pod)) else { return };
@@ -243,8 +245,9 @@ fn scaled(value: &IntOrString, total: usize) -> usize {
 pub fn status(snapshot: &Snapshot, plan: &Plan, now: Timestamp) -> StatefulSetStatus {
     let set = &snapshot.set;
     let old = set.status.clone().unwrap_or_default();
-    let count = |test: &dyn Fn(&Arc<Pod>) -> bool| i32::try_from(snapshot.pods.iter().filter(|pod| test(pod)).count()).unwrap_or(i32::MAX);
-    let ready = |pod: &Pod| pods::phase(pod) == "Running" && pods::is_ready(pod);
+    let count =
+        |test: &dyn Fn(&Arc<KnownPod>) -> bool| i32::try_from(snapshot.pods.iter().filter(|pod| test(pod)).count()).unwrap_or(i32::MAX);
+    let ready = |pod: &KnownPod| pods::phase(pod) == "Running" && pods::is_ready(pod);
     let of =
         |revision: &Revision| count(&|pod| !pods::is_terminating(pod) && !plan.deletes(pod) && pod::revision(pod) == Some(&revision.name));
     let (replicas, ready_replicas, updated) = (count(&|_| true), count(&|pod| ready(pod)), of(&snapshot.update));

@@ -8,6 +8,7 @@ use api::core::v1::{PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Vol
 use super::claims;
 use crate::common::history::REVISION_HASH;
 use crate::common::template;
+use crate::known::KnownPod;
 
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
@@ -20,7 +21,7 @@ pub struct Revision {
 }
 
 /// The number at the end of the pod's name; `None` if the name is not one that the set gives.
-pub fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i32> {
+pub fn ordinal(set: &StatefulSet, pod: &KnownPod) -> Option<i32> {
     let name = pod.metadata.name.as_deref()?;
     let digits = name.strip_prefix(set.metadata.name.as_deref()?)?.strip_prefix('-')?;
     digits.parse().ok().filter(|ordinal: &i32| *ordinal >= 0 && ordinal.to_string() == digits)
@@ -33,12 +34,12 @@ pub fn ordinals(set: &StatefulSet) -> Range<i32> {
     start..start.saturating_add(spec.and_then(|spec| spec.replicas).unwrap_or(1))
 }
 
-pub fn revision(pod: &Pod) -> Option<&str> {
+pub fn revision(pod: &KnownPod) -> Option<&str> {
     pod.metadata.labels.as_ref()?.get(REVISION_HASH).map(String::as_str)
 }
 
 /// Whether the pod carries its own name as a label; an adopted one may not.
-pub fn is_labelled(pod: &Pod) -> bool {
+pub fn is_labelled(pod: &KnownPod) -> bool {
     pod.metadata.labels.as_ref().and_then(|labels| labels.get(POD_NAME)) == pod.metadata.name.as_ref()
 }
 

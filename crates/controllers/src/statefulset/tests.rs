@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use codec::Codec;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ use super::*;
 struct World {
     set: StatefulSet,
     revisions: Vec<Arc<ControllerRevision>>,
-    pods: BTreeMap<String, Pod>,
+    pods: BTreeMap<String, KnownPod>,
     claims: BTreeMap<String, PersistentVolumeClaim>,
     now: i64,
     uids: usize,
@@ -89,10 +90,13 @@ impl World {
             new.pod.metadata.uid = Some(format!("pod{}", self.uids));
             let name = new.pod.metadata.name.clone().unwrap();
             self.steps.push(format!("+{name}"));
-            let is_up = |pod: &Pod| pods::is_ready(pod) && !pods::is_terminating(pod);
+            let is_up = |pod: &KnownPod| pods::is_ready(pod) && !pods::is_terminating(pod);
             let ordered = self.set.spec.as_ref().unwrap().pod_management_policy.as_deref() != Some("Parallel");
             assert!(!ordered || self.pods.range(..name.clone()).all(|(_, pod)| is_up(pod)), "out of order: {:?}", self.steps);
-            assert!(self.pods.insert(name, new.pod).is_none(), "created twice: {:?}", self.steps);
+            // Controllers do not know the images of pods.
+            let (mut known, image) = (KnownPod::from(&new.pod), new.pod.spec.as_ref().unwrap().containers[0].image.clone());
+            known.metadata.annotations.get_or_insert_default().insert("image".into(), image.unwrap());
+            assert!(self.pods.insert(name, known).is_none(), "created twice: {:?}", self.steps);
         }
         for pod in plan.delete {
             let name = pod.metadata.name.clone().unwrap();
@@ -116,8 +120,8 @@ impl World {
         }
     }
 
-    fn image_of(pod: &Pod) -> &str {
-        pod.spec.as_ref().and_then(|spec| spec.containers[0].image.as_deref()).unwrap()
+    fn image_of(pod: &KnownPod) -> &str {
+        &pod.metadata.annotations.as_ref().unwrap()["image"]
     }
 
     /// Runs until nothing changes, with never fewer than so many pods ready once there were as many. Returns what was done.
@@ -147,12 +151,12 @@ impl World {
 fn pods_come_and_go_in_order() {
     let mut world = World::new(3, json!({}));
     assert_eq!(world.settle(0), "+web-0 +web-1 +web-2");
-    let pod = serde_json::to_value(&world.pods["web-1"]).unwrap();
+    let (pod, spec) = (world.pods["web-1"].encode_value(), world.pods["web-1"].spec.as_ref().unwrap());
     assert_eq!(pod["metadata"]["labels"]["statefulset.kubernetes.io/pod-name"], "web-1");
     assert_eq!(pod["metadata"]["labels"]["apps.kubernetes.io/pod-index"], "1");
     assert_eq!(pod["metadata"]["labels"]["controller-revision-hash"], history::name_of(&world.revisions[0]));
-    assert_eq!((&pod["spec"]["hostname"], &pod["spec"]["subdomain"]), (&json!("web-1"), &json!("peers")));
-    assert_eq!(pod["spec"]["volumes"], json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data-web-1"}}]));
+    assert_eq!((spec.hostname.as_deref(), spec.subdomain.as_deref()), (Some("web-1"), Some("peers")));
+    assert_eq!(json!(spec.volumes), json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data-web-1"}}]));
     let status = world.status();
     assert_eq!((status.replicas, status.ready_replicas, status.updated_replicas, status.current_replicas), (3, Some(3), Some(3), Some(3)));
     assert_eq!(world.change("replicas", json!(1)).settle(1), "-web-2 -web-1");
@@ -272,7 +276,7 @@ fn claims_go_as_the_policy_says() {
 fn names_and_ordinals() {
     let set = World::new(1, json!({})).set;
     let check = |name: &str, expected: Option<i32>| {
-        let pod = Pod { metadata: api::meta::v1::ObjectMeta { name: Some(name.into()), ..Default::default() }, ..Pod::default() };
+        let pod = KnownPod { metadata: api::meta::v1::ObjectMeta { name: Some(name.into()), ..Default::default() }, ..KnownPod::default() };
         assert_eq!(pod::ordinal(&set, &pod), expected, "{name}");
     };
     check("web-0", Some(0));

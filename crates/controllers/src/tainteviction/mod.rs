@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::core::v1::{Node, Pod, Taint, Toleration};
+use api::core::v1::{Node, Taint, Toleration};
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -11,12 +11,13 @@ use serde_json::json;
 use crate::common::{pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::known::KnownPod;
 
 const SERVICE_ACCOUNT: &str = "node-controller";
 pub const BY_NODE: &str = "node";
 
 pub struct TaintEviction {
-    pods: Informer<Pod>,
+    pods: Informer<KnownPod>,
     nodes: Informer<Node>,
     client: Client,
     recorder: Recorder,
@@ -51,19 +52,19 @@ fn plan(taints: &[&Taint], tolerations: &[Toleration], now: Timestamp) -> Plan {
 }
 
 /// The values of `BY_NODE`.
-pub fn by_node(pod: &Pod) -> Vec<String> {
+pub fn by_node(pod: &KnownPod) -> Vec<String> {
     pods::node_name(pod).map(str::to_owned).into_iter().collect()
 }
 
 impl TaintEviction {
     pub fn new(context: &Context) -> Self {
-        let pods = context.informer::<Pod>();
+        let pods = context.informer::<KnownPod>();
         pods.index(BY_NODE, by_node);
         Self { pods, nodes: context.informer(), client: context.client(SERVICE_ACCOUNT), recorder: context.recorder(SERVICE_ACCOUNT) }
     }
 
-    async fn evict(&self, key: &ObjectKey, pod: &Pod) -> Result<()> {
-        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+    async fn evict(&self, key: &ObjectKey, pod: &KnownPod) -> Result<()> {
+        let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
         self.recorder.event(
             &client::object_ref(pod),
             EventType::Normal,
@@ -76,7 +77,7 @@ impl TaintEviction {
 }
 
 /// Deletes the pod, with a condition that says why.
-pub async fn disrupt(api: &Api<Pod>, pod: &Pod, reason: &str, message: &str) -> Result<()> {
+pub async fn disrupt(api: &Api<KnownPod>, pod: &KnownPod, reason: &str, message: &str) -> Result<()> {
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let condition = pods::disrupted(pod, reason, message, base::clock::now());
     let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": [condition]}});

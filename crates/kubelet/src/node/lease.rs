@@ -61,6 +61,8 @@ pub async fn renew(client: &Client, name: &str, seconds: i32, uid: Option<String
 fn filled(name: &str, seconds: i32, uid: Option<String>, mut lease: Lease) -> Lease {
     lease.metadata.name = Some(name.to_owned());
     lease.metadata.namespace = Some(NAMESPACE.into());
+    // Half of the object, and without them the server takes its own.
+    lease.metadata.managed_fields = None;
     let spec = lease.spec.get_or_insert_with(LeaseSpec::default);
     spec.holder_identity = Some(name.to_owned());
     spec.lease_duration_seconds = Some(seconds);

@@ -22,7 +22,7 @@ pub(super) async fn plan(context: &Context, pod: &Pod, name: &str, read_only: bo
 
 /// The name of the volume that the claim is bound to, if the pod may use it.
 fn volume_of<'a>(pod: &Pod, claim: &'a PersistentVolumeClaim, own: bool) -> Result<&'a str, String> {
-    if own && !api::volumes::is_owned_by(claim, pod) {
+    if own && !api::volumes::is_owned_by(claim, &pod.metadata) {
         return Err("PVC was not created for pod (pod is not owner)".into());
     }
     // A pod that runs already keeps its volume until it ends; the claim waits for that.

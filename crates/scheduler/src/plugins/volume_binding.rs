@@ -82,7 +82,7 @@ impl Needs {
             if claim.metadata.deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
-            if *own && !volumes::is_owned_by(claim, &pod.pod) {
+            if *own && !volumes::is_owned_by(claim, &pod.pod.metadata) {
                 return Err(format!("PVC {}/{name} was not created for pod {} (pod is not owner)", pod.key.namespace, pod.key));
             }
             let class = volumes::class_of(claim).and_then(|class| known.classes.get("", class));

@@ -86,8 +86,7 @@ impl PodInfo {
 
     /// The name of the scheduler that it is for.
     pub fn scheduler(&self) -> &str {
-        let named = self.pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref());
-        named.unwrap_or(crate::config::DEFAULT_SCHEDULER_NAME)
+        scheduler(&self.pod)
     }
 
     pub fn node_name(&self) -> Option<&str> {
@@ -122,6 +121,11 @@ fn same_spec(old: &Pod, new: &Pod) -> bool {
     }
     let bound = old.spec.as_ref().map(|spec| PodSpec { node_name: node_name(new).map(str::to_owned), ..trim::spec(spec) });
     bound == new.spec.as_ref().map(trim::spec)
+}
+
+/// The name of the scheduler that the pod is for.
+pub fn scheduler(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(crate::config::DEFAULT_SCHEDULER_NAME)
 }
 
 /// The node the pod is bound to.

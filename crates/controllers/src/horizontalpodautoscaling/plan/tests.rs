@@ -23,7 +23,7 @@ fn now() -> Timestamp {
 struct Case {
     hpa: HorizontalPodAutoscaler,
     scale: Scale,
-    pods: Vec<Arc<Pod>>,
+    pods: Vec<Arc<KnownPod>>,
     answers: Vec<Answer>,
     owners: Vec<String>,
 }

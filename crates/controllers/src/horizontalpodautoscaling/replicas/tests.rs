@@ -31,7 +31,7 @@ impl Pods {
     }
 
     fn judged(&self, judge: impl Fn(&Judge<'_>, PodMetrics) -> Result<Proposal, String>) -> Result<Proposal, String> {
-        let pods: Vec<Arc<Pod>> = self.0.iter().map(|pod| Arc::new(serde_json::from_value(pod.clone()).unwrap())).collect();
+        let pods: Vec<Arc<KnownPod>> = self.0.iter().map(|pod| Arc::new(serde_json::from_value(pod.clone()).unwrap())).collect();
         let context = Judge {
             pods: &pods,
             tolerances: Tolerances { down: 0.1, up: 0.1 },
