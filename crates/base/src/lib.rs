@@ -3,6 +3,8 @@
 pub mod address;
 pub mod backoff;
 pub mod clock;
+#[cfg(all(target_arch = "x86_64", target_env = "gnu", not(target_feature = "crt-static")))]
+mod copying;
 pub mod duration;
 pub mod flags;
 pub mod lanes;

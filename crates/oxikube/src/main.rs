@@ -123,7 +123,8 @@ fn main() -> ExitCode {
     };
     // Huge pages would more than double the memory of an idle cluster: most of each stays empty. Best effort: without it all works, in more memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = match runtime.enable_all().on_thread_start(allocator::start_keeping).on_thread_stop(allocator::stop_keeping).build() {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("Error: starting the async runtime: {error}");
