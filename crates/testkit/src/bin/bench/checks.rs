@@ -1,6 +1,5 @@
 //! What a webhook and a policy add to each write that they judge.
 
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
@@ -9,20 +8,9 @@ use serde_json::{Value, json};
 use testkit::Cluster;
 use testkit::answers::{self, Answer};
 
-use crate::{loaded, report};
+use crate::{Running, loaded, report};
 
 const PORT: u16 = 8097;
-
-/// The webhook; it ends with its value.
-struct Webhook(Child);
-
-impl Drop for Webhook {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Writes that are only tried pass all checks and no disk: what they take is what the checks take.
 pub fn run(cluster: &Cluster) -> Result<()> {
@@ -32,7 +20,7 @@ pub fn run(cluster: &Cluster) -> Result<()> {
     let (ca, certificate, key) = answers::certificates(&[], vec![address.parse()?])?;
     let mut command = cluster.host.command(std::env::current_exe().context("finding this program")?);
     command.args(["load", "webhook", &format!("{address}:{PORT}")]).env("CERTIFICATE", certificate).env("KEY", key);
-    let webhook = Webhook(command.stdout(Stdio::null()).spawn().context("starting the webhook")?);
+    let webhook = Running::start(&mut command, &cluster.host.path("webhook.log"))?;
     cluster.apply(&configuration(address, &ca).to_string())?;
     std::thread::sleep(std::time::Duration::from_secs(2));
     report("a webhook adds to a write", tried()? - alone, "ms", 0.3, false);

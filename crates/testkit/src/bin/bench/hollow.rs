@@ -3,46 +3,27 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use testkit::{Cluster, wait};
 
-use crate::{cpu_ticks, report, resident_kb};
+use crate::{Running, cpu_ticks, report, resident_kb};
 
 const NODES: usize = 5000;
 
-/// The simulated nodes; they end when this is dropped.
-struct Hollow(Child);
-
-impl Hollow {
-    fn start(cluster: &Cluster, nodes: usize) -> Result<Self> {
-        let log = std::fs::File::create(cluster.host.path("hollow.log")).context("a log file")?;
-        let mut command = cluster.oxikube("hollow");
-        command.args(["--nodes", &nodes.to_string(), "--kubeconfig"]).arg(cluster.kubeconfig());
-        Ok(Self(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?))
-    }
-
-    fn pid(&self) -> i32 {
-        self.0.id().cast_signed()
-    }
-}
-
-impl Drop for Hollow {
-    fn drop(&mut self) {
-        if let Err(error) = self.0.kill().and_then(|()| self.0.wait().map(|_| ())) {
-            eprintln!("the simulated nodes cannot be ended: {error}");
-        }
-    }
+fn start(cluster: &Cluster, nodes: usize) -> Result<Running> {
+    let mut command = cluster.oxikube("hollow");
+    command.args(["--nodes", &nodes.to_string(), "--kubeconfig"]).arg(cluster.kubeconfig());
+    Running::start(&mut command, &cluster.host.path("hollow.log"))
 }
 
 /// `part`: how many times smaller than the whole.
 pub fn run(binary: &Path, part: usize) -> Result<()> {
     let (nodes, some, all) = (NODES / part, 10_000 / part, 30_000 / part);
     let cluster = Cluster::up(binary, "hollo", 3, &[])?;
-    let hollow = Hollow::start(&cluster, nodes)?;
+    let hollow = start(&cluster, nodes)?;
     let started = wait::now();
     wait::until(Duration::from_secs(180), "all simulated nodes are registered", || {
         // The cluster's own node is listed, the others are counted: reading them all again and again would be measured, too.
@@ -89,7 +70,7 @@ fn revisions(cluster: &Cluster) -> Result<HashSet<String>> {
 }
 
 /// Memory and processor time of everything, once nothing happens but heartbeats.
-fn quiet(cluster: &Cluster, hollow: &Hollow, size: &str) -> Result<()> {
+fn quiet(cluster: &Cluster, hollow: &Running, size: &str) -> Result<()> {
     std::thread::sleep(Duration::from_secs(20));
     let pids = [cluster.pid()?, hollow.pid()];
     let ticks = || pids.iter().map(|pid| cpu_ticks(*pid)).sum::<Result<u64>>();

@@ -1,4 +1,5 @@
-//! The load: as many threads as clients, each with one TLS connection that it keeps, plain HTTP/1.1. Prints requests per second.
+//! The load: each client has one TLS connection that it keeps, and one request under way, in plain HTTP/1.1. Prints requests per second. Clients share
+//! a thread for each core: with one each, waking them would take much of the processor time that the server is measured by.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -8,25 +9,31 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use rustix::event::{PollFd, PollFlags};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use testkit::wait;
+
+use crate::objects;
 
 /// Long enough that the start does not count.
 pub const DURATION: Duration = Duration::from_secs(5);
 
 type Connection = BufReader<StreamOwned<ClientConnection, TcpStream>>;
 
-/// So many pods are made, and Services with a slice each; all others count for `DURATION`.
+/// So many pods are made, nodes, pods that run, and Services with a slice each; all others count for `DURATION`.
 const PODS: u64 = 5_000;
+const NODES: u64 = 5_000;
+const RUNNING: u64 = 30_000;
 const SERVICES: u64 = 30_000;
 
 /// `load WHAT CLIENTS KUBECONFIG`: prints requests per second, and the median of what they took in ms. `watch`: events per second of all watchers together.
 /// `delay`: the ms within which 99 of 100 writes were seen by a watcher. `beside`: how many percent fewer writes there are beside a client that lists.
+/// `bound`: pods per second, until all have a node.
 pub fn run(arguments: &[String]) -> Result<()> {
     let [what, clients, kubeconfig] = arguments else {
-        bail!("usage: bench load get|create|tried|pods|services|patch|list|watch|delay|beside CLIENTS KUBECONFIG")
+        bail!("usage: bench load get|create|tried|pods|nodes|running|services|patch|list|watch|delay|beside|bound CLIENTS KUBECONFIG")
     };
     let server = Server::read(Path::new(kubeconfig))?;
     let clients: usize = clients.parse().context("CLIENTS is a number")?;
@@ -34,6 +41,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
         "watch" => return watch(&server, clients),
         "delay" => return delay(&server, clients),
         "beside" => return beside(&server, clients),
+        "bound" => return bound(&server, clients),
         _ => {}
     }
     let (mut times, seconds) = send(&server, what, clients)?;
@@ -47,42 +55,81 @@ pub fn run(arguments: &[String]) -> Result<()> {
 fn send(server: &Server, what: &str, clients: usize) -> Result<(Vec<Duration>, f64)> {
     let started = wait::now();
     let (each, most) = match what {
-        "pods" => (PODS / clients as u64, DURATION * 12),
+        "pods" | "bound" => (PODS / clients as u64, DURATION * 12),
+        "nodes" => (NODES / clients as u64, DURATION * 12),
+        "running" => (RUNNING * 2 / clients as u64, DURATION * 60),
         "services" => (SERVICES * 2 / clients as u64, DURATION * 60),
         _ => (u64::MAX, DURATION),
     };
-    let client = |client: usize| -> Result<Vec<Duration>> {
-        let mut connection = server.connect()?;
-        let mut times = Vec::new();
-        while started.elapsed() < most && (times.len() as u64) < each {
-            let request = request(&server.host, what, client, times.len() as u64 + 1)?;
-            let before = wait::now();
-            let status = exchange(&mut connection, &request)?;
-            ensure!(status == 200 || status == 201, "the server answered {status}");
-            times.push(before.elapsed());
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(clients);
+    let some = |first: usize| -> Result<Vec<Duration>> {
+        let (mut waiting, mut times) = (Vec::new(), Vec::new());
+        let ask = |mut connection: Connection, client: usize, count: u64| -> Result<_> {
+            let (request, sent) = (request(&server.host, what, client, count)?, wait::now());
+            put(&mut connection, &request)?;
+            Ok((connection, client, count, sent))
+        };
+        for client in (first..clients).step_by(threads) {
+            waiting.push(ask(server.connect()?, client, 1)?);
+        }
+        while !waiting.is_empty() {
+            let answered = readable(waiting.iter().map(|(connection, ..)| connection))?;
+            for at in answered.into_iter().rev() {
+                let (mut connection, client, count, sent) = waiting.swap_remove(at);
+                let status = answer(&mut connection)?;
+                ensure!(status == 200 || status == 201, "the server answered {status}");
+                times.push(sent.elapsed());
+                if started.elapsed() < most && count < each {
+                    waiting.push(ask(connection, client, count + 1)?);
+                }
+            }
         }
         Ok(times)
     };
     let times = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..clients).map(|number| scope.spawn(move || client(number))).collect();
+        let threads: Vec<_> = (0..threads).map(|first| scope.spawn(move || some(first))).collect();
         threads.into_iter().map(|thread| thread.join().map_err(|_| anyhow::anyhow!("a client panicked"))?).collect::<Result<Vec<_>>>()
     })?;
     Ok((times.concat(), started.elapsed().as_secs_f64()))
 }
 
-/// Starts to follow the config maps; what comes are lines.
-fn follow(server: &Server) -> Result<Connection> {
+/// The places of those that have something to read, when there are any.
+fn readable<'c>(connections: impl Iterator<Item = &'c Connection>) -> Result<Vec<usize>> {
+    let mut sockets: Vec<_> = connections.map(|connection| PollFd::new(&connection.get_ref().sock, PollFlags::IN)).collect();
+    rustix::io::retry_on_intr(|| rustix::event::poll(&mut sockets, None))?;
+    Ok((0..sockets.len()).filter(|at| !sockets[*at].revents().is_empty()).collect())
+}
+
+const CONFIG_MAPS: &str = "configmaps?watch=1";
+
+/// Starts a watch in the default namespace; what comes are lines.
+fn follow(server: &Server, what: &str) -> Result<Connection> {
     let mut connection = server.connect()?;
-    connection.get_mut().write_all(&text(&server.host, "GET /api/v1/namespaces/default/configmaps?watch=1", "", ""))?;
+    connection.get_mut().write_all(&text(&server.host, &format!("GET /api/v1/namespaces/default/{what}"), "", ""))?;
     connection.get_mut().flush()?;
     Ok(connection)
+}
+
+/// Makes pods and counts those that get a node.
+fn bound(server: &Server, clients: usize) -> Result<()> {
+    let mut connection = follow(server, "pods?watch=1&timeoutSeconds=120&fieldSelector=spec.nodeName!%3D")?;
+    let (started, mut line) = (wait::now(), Vec::new());
+    let mut left = send(server, "bound", clients)?.0.len();
+    let all = left;
+    while left > 0 {
+        line.clear();
+        ensure!(connection.read_until(b'\n', &mut line)? > 0 && line != b"0\r\n", "{left} pods got no node");
+        left -= usize::from(line.starts_with(br#"{"type":"ADDED""#));
+    }
+    println!("{:.1} 0", all as f64 / started.elapsed().as_secs_f64());
+    Ok(())
 }
 
 /// Many follow the same collection while eight clients write to it.
 fn watch(server: &Server, watchers: usize) -> Result<()> {
     let (events, over) = (AtomicU64::new(0), AtomicBool::new(false));
     let watcher = || -> Result<()> {
-        let (mut connection, mut line) = (follow(server)?, Vec::new());
+        let (mut connection, mut line) = (follow(server, CONFIG_MAPS)?, Vec::new());
         // An event is a line; the sizes of chunks stand between them.
         while !over.load(Ordering::Relaxed) && connection.read_until(b'\n', &mut line)? > 0 {
             events.fetch_add(u64::from(line.starts_with(b"{")), Ordering::Relaxed);
@@ -119,7 +166,7 @@ fn watch(server: &Server, watchers: usize) -> Result<()> {
 /// Each write says when it was sent; 2,000 a second in all.
 fn delay(server: &Server, writers: usize) -> Result<()> {
     let started = wait::now();
-    let (mut connection, mut times) = (follow(server)?, Vec::new());
+    let (mut connection, mut times) = (follow(server, CONFIG_MAPS)?, Vec::new());
     let write = |writer: usize| -> Result<()> {
         let mut connection = server.connect()?;
         for count in 1.. {
@@ -240,6 +287,25 @@ fn request(host: &str, what: &str, client: usize, count: u64) -> Result<Vec<u8>>
         "create" | "watched" | "alone" | "beside" => (format!("POST {PLACE}/configmaps"), "application/json", map(what)),
         "tried" => (format!("POST {PLACE}/configmaps?dryRun=All"), "application/json", map(what)),
         "pods" => (format!("POST {PLACE}/pods"), "application/json", named("Pod", &format!("pod-{client}-{count}"), POD)),
+        "bound" => {
+            let pod = POD.replace("nobody", "default-scheduler");
+            (format!("POST {PLACE}/pods"), "application/json", named("Pod", &format!("pod-{client}-{count}"), &pod))
+        }
+        "nodes" => {
+            let node = objects::node(&format!("node-{client}-{count}"), client as u64 * 1024 + count);
+            ("POST /api/v1/nodes".to_owned(), "application/json", node.to_string())
+        }
+        // On the nodes of `nodes` with eight clients. Each pod is made, then its kubelet reports.
+        "running" => {
+            let (name, pods) = (format!("app-7d4b9c8f5-{client}-{}", count.div_ceil(2)), "/api/v1/namespaces/loaded/pods");
+            if count % 2 == 1 {
+                let pod = objects::pod(&name, &format!("node-{}-{}", client % 8, count % (NODES / 8) + 1));
+                (format!("POST {pods}"), "application/json", pod.to_string())
+            } else {
+                let status = objects::running(client as u64 * 2048 + count);
+                (format!("PATCH {pods}/{name}/status?fieldManager=kubelet"), "application/strategic-merge-patch+json", status.to_string())
+            }
+        }
         // The pods of `pods`, with as many clients.
         "patch" => {
             let name = format!("pod-{client}-{}", count % 100 + 1);
@@ -311,16 +377,36 @@ fn text(host: &str, line: &str, kind: &str, body: &str) -> Vec<u8> {
 
 /// Sends a request and reads its answer whole; returns the status.
 pub fn exchange<S: Read + Write>(connection: &mut BufReader<S>, request: &[u8]) -> Result<u16> {
+    put(connection, request)?;
+    answer(connection)
+}
+
+fn put<S: Write>(connection: &mut BufReader<S>, request: &[u8]) -> std::io::Result<()> {
     connection.get_mut().write_all(request)?;
-    connection.get_mut().flush()?;
-    let mut line = String::new();
+    connection.get_mut().flush()
+}
+
+/// Passes over so many bytes, where they are.
+fn pass(connection: &mut impl BufRead, mut length: usize) -> Result<()> {
+    while length > 0 {
+        let there = connection.fill_buf()?.len().min(length);
+        ensure!(there > 0, "the connection ended within an answer");
+        connection.consume(there);
+        length -= there;
+    }
+    Ok(())
+}
+
+fn answer(connection: &mut impl BufRead) -> Result<u16> {
+    let mut line = String::with_capacity(128);
     connection.read_line(&mut line)?;
     let status = line.split(' ').nth(1).and_then(|code| code.parse().ok()).with_context(|| format!("a status line, not {line:?}"))?;
     let (mut length, mut chunked) = (0, false);
     loop {
         line.clear();
         connection.read_line(&mut line)?;
-        let text = line.trim_end().to_ascii_lowercase();
+        line.make_ascii_lowercase();
+        let text = line.trim_end();
         if text.is_empty() {
             break;
         }
@@ -330,15 +416,15 @@ pub fn exchange<S: Read + Write>(connection: &mut BufReader<S>, request: &[u8]) 
         chunked |= text.starts_with("transfer-encoding:");
     }
     if !chunked {
-        std::io::copy(&mut connection.take(length), &mut std::io::sink())?;
+        pass(connection, length)?;
         return Ok(status);
     }
     loop {
         line.clear();
         connection.read_line(&mut line)?;
-        let length = u64::from_str_radix(line.trim(), 16).with_context(|| format!("the size of a chunk, not {line:?}"))?;
+        let length = usize::from_str_radix(line.trim(), 16).with_context(|| format!("the size of a chunk, not {line:?}"))?;
         // With the end of its line.
-        std::io::copy(&mut connection.take(length + 2), &mut std::io::sink())?;
+        pass(connection, length + 2)?;
         if length == 0 {
             return Ok(status);
         }

@@ -1,5 +1,5 @@
 //! Speed and size of a real cluster, and of `oxikube etcd` beside a real etcd, each figure beside its target.
-//! `bench --binary target/release/oxikube [cluster [pods|idle|policy|network|checks|requests] | machines | services | hollow [PART] | etcd [PHASE]]`.
+//! `bench --binary target/release/oxikube [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | services | hollow [PART] | etcd [PHASE]]`.
 
 mod checks;
 mod etcd;
@@ -7,10 +7,12 @@ mod hollow;
 mod load;
 mod machines;
 mod network;
+mod objects;
+mod server;
 mod services;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -35,6 +37,28 @@ fn main() -> ExitCode {
     }
 }
 
+/// A program that ends with this value.
+struct Running(Child);
+
+impl Running {
+    fn start(command: &mut Command, log: &Path) -> Result<Self> {
+        let log = std::fs::File::create(log).context("a log file")?;
+        Ok(Self(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("starting a program")?))
+    }
+
+    fn pid(&self) -> i32 {
+        self.0.id().cast_signed()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.kill().and_then(|()| self.0.wait().map(drop)) {
+            eprintln!("process {} cannot be ended: {error}", self.0.id());
+        }
+    }
+}
+
 /// One line of the report.
 fn report(what: &str, value: f64, unit: &str, target: f64, larger_is_better: bool) {
     let good = if larger_is_better { value >= target } else { value <= target };
@@ -52,12 +76,16 @@ fn run(arguments: &[String]) -> Result<()> {
         [] => {
             etcd::run(&binary, "")?;
             cluster(&binary, "")?;
+            server::run(&binary)?;
+            server::binding(&binary)?;
             machines::run(&binary)?;
             services::run(&binary)?;
             hollow::run(&binary, 1)
         }
         [part] if part == "cluster" => cluster(&binary, ""),
         [part, step] if part == "cluster" && STEPS.iter().any(|(name, _)| name == step) => cluster(&binary, step),
+        [part] if part == "server" => server::run(&binary),
+        [part] if part == "binding" => server::binding(&binary),
         [part] if part == "machines" => machines::run(&binary),
         [part] if part == "services" => services::run(&binary),
         [part] if part == "hollow" => hollow::run(&binary, 1),
@@ -67,7 +95,7 @@ fn run(arguments: &[String]) -> Result<()> {
         [part] if part == "etcd" => etcd::run(&binary, ""),
         [part, phase] if part == "etcd" => etcd::run(&binary, phase),
         _ => bail!(
-            "usage: bench [--binary FILE] [cluster [pods|idle|policy|network|checks|requests] | machines | services | hollow [PART] | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
+            "usage: bench [--binary FILE] [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | services | hollow [PART] | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
         ),
     }
 }
@@ -81,7 +109,7 @@ const STEPS: [Step; 6] = [
     ("policy", services::policy),
     ("network", network::run),
     ("checks", checks::run),
-    ("requests", requests),
+    ("requests", |cluster| one_pod(cluster).and_then(|()| requests(cluster))),
 ];
 
 /// `only`: one of the steps; empty: all.
@@ -158,9 +186,13 @@ fn resident_kb(pid: i32) -> Result<u64> {
     Ok(line.trim().trim_end_matches("kB").trim().parse()?)
 }
 
-fn requests(cluster: &Cluster) -> Result<()> {
+fn one_pod(cluster: &Cluster) -> Result<()> {
     cluster.apply(POD)?;
-    cluster.wait_ready("one", 60)?;
+    cluster.wait_ready("one", 60).map(drop)
+}
+
+/// After `one_pod`.
+fn requests(cluster: &Cluster) -> Result<()> {
     report("create configmaps, 32 clients", loaded(cluster, "create", 32)?.0, "/s", 5000.0, true);
     report("GET one pod, 16 clients", loaded(cluster, "get", 16)?.0, "/s", 40_000.0, true);
     report("create 5,000 pods, 32 clients", loaded(cluster, "pods", 32)?.0, "/s", 8000.0, true);
@@ -169,7 +201,7 @@ fn requests(cluster: &Cluster) -> Result<()> {
     report("events to 100 watchers", loaded(cluster, "watch", 100)?.0, "/s", 300_000.0, true);
     report("2,000 writes a second, 99 of 100 seen within", loaded(cluster, "delay", 8)?.1, "ms", 50.0, false);
     cluster.kubectl(&["create", "clusterrolebinding", "lister", "--clusterrole=view", "--user=lister"])?;
-    report("a client that lists 5,000 pods in a loop costs writers", loaded(cluster, "beside", 32)?.0, "%", 20.0, false);
+    report("a client that lists all pods in a loop costs writers", loaded(cluster, "beside", 32)?.0, "%", 20.0, false);
     Ok(())
 }
 
