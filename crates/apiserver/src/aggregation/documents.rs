@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::{Map, Value, json};
 
 use super::ask::get;
-use super::registration::priority;
+use super::registration::{built_in, priority};
 use super::{Aggregation, Extension};
 
 struct Offer {
@@ -138,7 +138,7 @@ impl Merged {
 
     /// The highest that any of its versions asks for.
     fn of_group(&self, group: &str) -> i32 {
-        self.of(group).map(|extension| extension.priority.0).max().unwrap_or_else(|| priority(group, "").0)
+        self.of(group).map(|extension| extension.priority.0).chain(built_in(group)).max().unwrap_or_else(|| priority(group, "").0)
     }
 
     fn of_version(&self, group: &str, version: &str) -> i32 {

@@ -40,9 +40,14 @@ const GROUPS: &[(&str, i32)] = &[
     (METRICS, 100),
 ];
 
+/// The priority of a group that this server has without any definition.
+pub fn built_in(group: &str) -> Option<i32> {
+    GROUPS.iter().find(|(name, _)| *name == group).map(|(_, priority)| *priority)
+}
+
 /// Of a group that this server answers, and of a version in it.
 pub fn priority(group: &str, version: &str) -> (i32, i32) {
-    let Some((_, priority)) = GROUPS.iter().find(|(name, _)| *name == group) else { return CUSTOM };
+    let Some(priority) = built_in(group) else { return CUSTOM };
     let of_version = match (group, version) {
         ("", _) => 1,
         ("autoscaling", "v2") => 30,
@@ -51,7 +56,7 @@ pub fn priority(group: &str, version: &str) -> (i32, i32) {
         (_, "v1") => 15,
         _ => 9,
     };
-    (*priority, of_version)
+    (priority, of_version)
 }
 
 #[derive(Debug, PartialEq)]

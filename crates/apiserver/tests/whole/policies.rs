@@ -164,7 +164,9 @@ async fn users_are_bound_to_their_nodes() {
     server.policy("validatingadmission", "bound", spec, json!({"validationActions": ["Deny"]})).await;
     for (node, expected) in [(None, "of no node"), (Some("two"), "of two"), (Some("one"), r#""node":"one""#)] {
         let mut headers = vec![("content-type", "application/json"), ("impersonate-user", "jo"), ("impersonate-group", "system:masters")];
-        headers.extend(node.map(|node| ("impersonate-extra-authentication.kubernetes.io%2fnode-name", node)));
+        headers.push(
+            node.map_or(("impersonate-extra-other", "a"), |node| ("impersonate-extra-authentication.kubernetes.io%2fnode-name", node)),
+        );
         let (_, _, answer) = server.0.ask(Method::POST, MAPS, &headers, map("a", json!({"node": "one"})).to_string()).await;
         assert!(String::from_utf8_lossy(&answer).contains(expected), "{answer:?}");
     }

@@ -109,7 +109,7 @@ mod tests {
     fn claims_belong_to_their_pod() {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"]}});
         let pod = json!({"metadata": {"name": "p", "namespace": "n", "uid": "u"}, "spec": {"containers": [], "volumes": [
-            {"name": "disk", "ephemeral": {"volumeClaimTemplate": template}}, {"name": "other", "emptyDir": {}}]}});
+            {"name": "disk", "ephemeral": {"volumeClaimTemplate": template}}, {"name": "other", "persistentVolumeClaim": {"claimName": "c"}}]}});
         let pod: KnownPod = serde_json::from_value(pod).expect("a pod");
         let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_ref()).expect("volumes");
         let made = claim(&pod, &volumes[0]).expect("a claim");

@@ -19,7 +19,8 @@ struct Cluster {
     pods: Vec<Arc<KnownPod>>,
     backoff: Backoff,
     now: Timestamp,
-    made: usize,
+    /// As they were sent.
+    made: Vec<api::core::v1::Pod>,
     events: Vec<String>,
     /// What fails at the next step: 1 the first write of the status, 2 the removal of finalizers, 3 the second write.
     fails: u32,
@@ -34,7 +35,7 @@ impl Cluster {
         }
         let job = serde_json::from_value(job).expect("a job");
         let now = Timestamp::from_second(1_000_000).expect("in range");
-        Self { job, pods: Vec::new(), backoff: Backoff::default(), now, made: 0, events: Vec::new(), fails: 0 }
+        Self { job, pods: Vec::new(), backoff: Backoff::default(), now, made: Vec::new(), events: Vec::new(), fails: 0 }
     }
 
     /// One reconcile; returns how many seconds it wants to wait.
@@ -53,8 +54,8 @@ impl Cluster {
         }
         for new in &plan.create {
             let mut pod = pod::pod(&job, view.spec, new, None);
-            self.made += 1;
-            let name = format!("p{}", self.made);
+            self.made.push(pod.clone());
+            let name = format!("p{}", self.made.len());
             let created = Some(Time(self.now));
             pod.metadata = ObjectMeta { name: Some(name.clone()), uid: Some(name), creation_timestamp: created, ..pod.metadata };
             pod.status = Some(serde_json::from_value(json!({"phase": "Running"})).unwrap());
@@ -249,7 +250,7 @@ fn indexes_are_run_once_each() {
     cluster.pass(10);
     cluster.step();
     assert_eq!(indexes(&cluster), [0, 2, 3]);
-    let pod = cluster.pods.last().unwrap();
+    let pod = cluster.made.last().unwrap();
     let spec = pod.spec.as_ref().unwrap();
     assert_eq!((spec.hostname.as_deref(), pod.metadata.generate_name.as_deref()), (Some("j-3"), Some("j-3-")));
     assert_eq!(spec.containers[0].env.as_ref().unwrap()[0].name, "JOB_COMPLETION_INDEX");
