@@ -7,6 +7,9 @@ use anyhow::{Context, Result, bail};
 use cargo_metadata::{Message, TargetKind};
 use parking_lot::Mutex;
 
+/// A program that hangs fails with status 124, and has said by then which test it was. The longest take two minutes.
+const LONGEST: &str = "10m";
+
 struct Program {
     /// The crate and what is tested of it, as `cargo test` takes them.
     name: String,
@@ -81,7 +84,9 @@ fn build() -> Result<Vec<Program>> {
 
 /// Runs it and prints its last line, or all that it said where a test failed.
 fn passes(program: &Program) -> bool {
-    let result = Command::new(&program.file).arg("--quiet").current_dir(&program.folder).stdin(Stdio::null()).output();
+    let mut command = Command::new("timeout");
+    command.args(["--foreground", LONGEST]).arg(&program.file).arg("--quiet");
+    let result = command.current_dir(&program.folder).stdin(Stdio::null()).output();
     let output = match result {
         Ok(output) => output,
         Err(error) => {

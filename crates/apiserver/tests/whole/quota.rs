@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::core::v1::{ConfigMap, Namespace, ResourceQuota, ServiceAccount};
 use apiserver::{ApiServer, Options};
 use client::{Client, InProcessUser};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use store::{Engine, EngineOptions, Kv};
 
@@ -61,10 +61,8 @@ impl Servers {
         self.quotas().create(&PostParams::default(), &from(quota)).await.unwrap();
         self.count(name, 0, config_maps).await;
         for client in &self.clients {
-            let seen = Api::<ResourceQuota>::namespaced(client.clone(), NAMESPACE);
-            while seen.get(name).await.unwrap().status.unwrap_or_default().used.is_none() {
-                tokio::task::yield_now().await;
-            }
+            // A list waits for the cache, which admission reads; a get would ask the store.
+            Api::<ResourceQuota>::namespaced(client.clone(), NAMESPACE).list(&ListParams::default()).await.unwrap();
         }
     }
 
