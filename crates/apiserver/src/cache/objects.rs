@@ -13,16 +13,32 @@ use store::{KeyRange, Kv, RangeRequest};
 use super::{Cache, Collection, Entry, store_error};
 use crate::table::Table;
 
-/// Objects that are asked for by each write, such as its namespace, are decoded once. More than this are not remembered.
-const REMEMBERED: usize = 1024;
+/// Objects that are asked for by each write, such as its namespace, are decoded once. Of one kind no more are remembered than so many bytes of JSON
+/// make: they stay when they are deleted, and a definition decoded is twenty times as large.
+const REMEMBERED: usize = 1 << 20;
 /// Nor those of longer lists.
 const SHORT: usize = 32;
 
-type Remembered = (i64, Arc<dyn Any + Send + Sync>);
-
-/// By type and key, at their revision.
+/// By key, at their revision.
 #[derive(Default)]
-pub(super) struct Decoded(Mutex<HashMap<TypeId, HashMap<Box<str>, Remembered>>>);
+struct Remembered {
+    objects: HashMap<Box<str>, (i64, Arc<dyn Any + Send + Sync>)>,
+    bytes: usize,
+}
+
+impl Remembered {
+    fn keep(&mut self, entry: &Entry, object: Arc<dyn Any + Send + Sync>) {
+        if self.bytes > REMEMBERED {
+            *self = Self::default();
+        }
+        self.bytes += entry.value.len();
+        self.objects.insert(entry.key.clone(), (entry.revision, object));
+    }
+}
+
+/// By type.
+#[derive(Default)]
+pub(super) struct Decoded(Mutex<HashMap<TypeId, Remembered>>);
 
 /// Cheap to clone. Kinds are found by their `INFO`; a kind without a row in the table holds nothing.
 #[derive(Clone)]
@@ -42,17 +58,12 @@ impl Objects {
     }
 
     fn remembered<K: Kind>(&self, entry: &Entry) -> Option<Arc<K>> {
-        let known = self.cache.decoded.0.lock().get(&TypeId::of::<K>()).and_then(|objects| objects.get(&entry.key).cloned());
+        let known = self.cache.decoded.0.lock().get(&TypeId::of::<K>()).and_then(|known| known.objects.get(&entry.key).cloned());
         if let Some((_, object)) = known.filter(|(revision, _)| *revision == entry.revision) {
             return object.downcast().ok();
         }
         let object = Arc::new(Self::decode::<K>(&entry.json())?);
-        let mut decoded = self.cache.decoded.0.lock();
-        let objects = decoded.entry(TypeId::of::<K>()).or_default();
-        if objects.len() >= REMEMBERED {
-            objects.clear();
-        }
-        objects.insert(entry.key.clone(), (entry.revision, object.clone()));
+        self.cache.decoded.0.lock().entry(TypeId::of::<K>()).or_default().keep(entry, object.clone());
         Some(object)
     }
 
@@ -126,4 +137,19 @@ impl Objects {
 
 fn key(namespace: Option<&str>, name: &str) -> String {
     namespace.map_or_else(|| name.to_owned(), |namespace| [namespace, "/", name].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_objects_that_come_and_go_are_not_kept() {
+        let json = bytes::Bytes::from(format!(r#"{{"metadata":{{}},"spec":"{}"}}"#, "x".repeat(133 << 10)));
+        let (mut remembered, object) = (Remembered::default(), Arc::new(()));
+        for index in 0..450 {
+            remembered.keep(&Entry::bare(&index.to_string(), index, json.clone()).unwrap(), object.clone());
+            assert!((2..=9).contains(&Arc::strong_count(&object)));
+        }
+    }
 }
