@@ -212,7 +212,10 @@ impl Kv for Storage {
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnResponse, KvError> {
-        let done = self.kv.txn(self.layout.txn_out(txn)?).await?;
+        let txn = self.layout.txn_out(txn)?;
+        // Other requests that are ready come as far as this first, and then share one sync: that costs as much processor time as a request.
+        tokio::task::yield_now().await;
+        let done = self.kv.txn(txn).await?;
         self.layout.learn(done.responses.iter().flat_map(read_by)).await?;
         Ok(self.layout.txn_in(done))
     }
