@@ -31,7 +31,8 @@ impl Driver {
     fn note(&self, call: &str, claims: &[Claim]) -> Result<(), Status> {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(self.folder.join("calls"));
         let mut file = file.map_err(|error| Status::internal(error.to_string()))?;
-        claims.iter().try_for_each(|claim| writeln!(file, "{call} {}", claim.name)).map_err(|error| Status::internal(error.to_string()))
+        let lines: Vec<String> = claims.iter().map(|claim| format!("{call} {}\n", claim.name)).collect();
+        file.write_all(lines.concat().as_bytes()).map_err(|error| Status::internal(error.to_string()))
     }
 }
 

@@ -73,7 +73,8 @@ fn run_command(command: &mut Command) -> Result<(), Status> {
 impl Driver {
     fn note(&self, call: &str, volume: &str) -> Result<(), Status> {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(self.folder.join("calls"));
-        writeln!(file.map_err(internal)?, "{call} {volume}").map_err(internal)
+        // In one write: calls come side by side.
+        file.map_err(internal)?.write_all(format!("{call} {volume}\n").as_bytes()).map_err(internal)
     }
 
     /// Once: the kubelet may ask again.
