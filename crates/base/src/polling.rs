@@ -1,5 +1,5 @@
 //! Futures that wake themselves, as hyper's connections do for the body of every request. A runtime takes that for a wish to let others run: it puts the task
-//! last and wakes another thread for it, which costs more than a small request.
+//! last and wakes another thread for it, which costs more than a small request. And the opposite: where others should run first.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -32,6 +32,14 @@ impl Wake for Wakes {
             self.task.wake();
         }
     }
+}
+
+/// Lets all run that has come meanwhile. Between making an answer and sending it, that makes a busy server first make several and then send several: the
+/// code of each step is then in the processor's caches, which saves about a tenth of the time.
+pub async fn after_others() {
+    // The first time a task may be run before those that the runtime has just found.
+    tokio::task::yield_now().await;
+    tokio::task::yield_now().await;
 }
 
 /// The same future, which goes on at once when it is woken while it runs. Tokio's `yield_now` still yields: that wakes afterwards.

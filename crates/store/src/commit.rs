@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLockWriteGuard};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::checkpoint::View;
 use crate::engine::closed;
 use crate::index::{Change, Version};
+use crate::inlet::{Inbox, Inlet, Message};
 use crate::keeper::Desk;
 use crate::kv::{KvError, Revision};
 use crate::planted::planted;
@@ -27,8 +28,6 @@ pub(crate) const APPLY_BUDGET: usize = 64;
 /// One write to the disk carries at most so many commands and about so many bytes.
 const BATCH_COMMANDS: usize = 1024;
 const BATCH_BYTES: usize = 2 << 20;
-/// Commands that may wait for the writer; more wait with their senders.
-pub(crate) const QUEUE_COMMANDS: usize = 1024;
 
 pub(crate) type Answer = Result<Reply, KvError>;
 
@@ -37,7 +36,7 @@ pub(crate) enum Sink {
     /// Applied by their senders: no thread and no waiting, so that a paused clock stands still.
     Memory { shared: Arc<Shared>, turn: Mutex<()>, closed: AtomicBool },
     /// Through the writer's log.
-    Log { writer: mpsc::Sender<Message>, keeper: Arc<Desk> },
+    Log { writer: Inlet, keeper: Arc<Desk> },
     /// Through the log of a cluster.
     Member(Box<Handle>),
 }
@@ -47,11 +46,6 @@ pub(crate) struct Proposal {
     pub command: Command,
     pub encoded: Vec<u8>,
     pub reply: oneshot::Sender<Answer>,
-}
-
-pub(crate) enum Message {
-    Propose(Proposal),
-    Close(oneshot::Sender<Result<(), KvError>>),
 }
 
 impl Sink {
@@ -96,7 +90,7 @@ impl Sink {
             }
             Self::Log { writer, .. } => {
                 let (reply, answer) = oneshot::channel();
-                writer.send(Message::Propose(Proposal { command, encoded, reply })).await.map_err(|_| closed())?;
+                writer.send(Proposal { command, encoded, reply }).await;
                 answer.await.map_err(|_| closed())?
             }
             Self::Member(member) => member.propose(command, encoded).await,
@@ -154,7 +148,7 @@ impl Sink {
             }
             Self::Log { writer, .. } => {
                 let (reply, done) = oneshot::channel();
-                if writer.send(Message::Close(reply)).await.is_err() {
+                if !writer.close(reply) {
                     return Ok(());
                 }
                 done.await.unwrap_or_else(|_| Err(KvError::Unavailable("the store ended before it was closed".into())))
@@ -176,7 +170,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Serves until the store is closed or its last handle is gone. `healthy` is dropped when the log fails; then only errors are answered.
-    pub fn run(mut self, mut messages: mpsc::Receiver<Message>, healthy: oneshot::Sender<()>) {
+    pub fn run(mut self, mut messages: Inbox, healthy: oneshot::Sender<()>) {
         let mut healthy = Some(healthy);
         let mut close = None;
         while close.is_none()
@@ -187,9 +181,9 @@ impl Writer {
             let mut next = Some(first);
             while let Some(message) = next.take() {
                 match message {
-                    Message::Propose(proposal) => {
-                        bytes += proposal.encoded.len();
-                        batch.push(proposal);
+                    Message::Propose(group) => {
+                        bytes += group.proposals.iter().map(|proposal| proposal.encoded.len()).sum::<usize>();
+                        batch.extend(group.proposals);
                     }
                     Message::Close(reply) => {
                         close = Some(reply);

@@ -466,6 +466,11 @@ impl Kv for Engine {
         Ok(state.leases.ids())
     }
 
+    fn revision_at_hand(&self) -> Option<Revision> {
+        let sink = &self.inner.sink;
+        (sink.member().is_none() && sink.check_open().is_ok()).then(|| self.inner.shared.state.read().revision)
+    }
+
     async fn status(&self) -> Result<StoreStatus, KvError> {
         self.inner.sink.check_open()?;
         let (revision, compact_revision, db_size_in_use) = {

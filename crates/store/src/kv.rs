@@ -342,6 +342,11 @@ pub trait Kv: Send + Sync + 'static {
     async fn leases(&self) -> Result<Vec<LeaseId>, KvError>;
     async fn status(&self) -> Result<StoreStatus, KvError>;
 
+    /// The revision of all that was acknowledged so far, where that is known without asking anybody.
+    fn revision_at_hand(&self) -> Option<Revision> {
+        None
+    }
+
     /// A put alone; returns the revision.
     async fn put(&self, request: PutRequest) -> Result<Revision, KvError> {
         let txn = Txn { success: vec![Op::Put(request)], ..Txn::default() };

@@ -18,6 +18,7 @@ mod export;
 #[doc(hidden)]
 pub mod fuzz;
 mod index;
+mod inlet;
 mod keeper;
 pub mod kv;
 mod lease;

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::checkpoint::{Checkpoint, Loaded, Meta};
 use crate::codec;
-use crate::commit::{Message, QUEUE_COMMANDS, Sink, Writer};
+use crate::commit::{Sink, Writer};
 use crate::disk::{Files, Folder, Lock};
+use crate::inlet::Inlet;
 use crate::keeper::{Desk, Keeper};
 use crate::kv::KvError;
 use crate::options::EngineOptions;
@@ -35,7 +36,7 @@ pub(crate) fn open(dir: &Path, options: &EngineOptions, tasks: &base::Tasks) -> 
     let log_files = Folder::open(&dir.join("wal")).map_err(cannot)?;
     let Recovered { shared, writer, keeper } = recover(Arc::new(files), Arc::new(log_files), options)?;
     let desk = writer.keeper.clone();
-    let (messages, inbox) = mpsc::channel::<Message>(QUEUE_COMMANDS);
+    let (messages, inbox) = Inlet::new();
     spawn("store-writer", "store writer", tasks, move |healthy| writer.run(inbox, healthy))?;
     let keeper_desk = desk.clone();
     spawn("store-keeper", "store keeper", tasks, move |healthy| Keeper::run(Arc::new(Mutex::new(keeper)), &keeper_desk, healthy, lock))?;

@@ -2,7 +2,6 @@
 //! every key is below `/registry/` and every object is JSON in the version of its row, whether it is encrypted or not. Decides nothing about objects.
 
 mod form;
-mod gather;
 mod sealing;
 
 use std::sync::Arc;
@@ -23,7 +22,6 @@ use crate::table::Table;
 pub struct Storage {
     kv: Arc<dyn Kv>,
     layout: Arc<Layout>,
-    gathering: gather::Gathering,
 }
 
 /// Until a KMS plugin is asked again that did not answer.
@@ -51,12 +49,12 @@ impl Storage {
         let form = Form { media_type: options.media_type, table };
         let layout =
             Layout { root: root(options.prefix), form, sealing: Current::load(options.encryption)?, meters: StoreMeters::default() };
-        Ok(Self { kv, layout: Arc::new(layout), gathering: Default::default() })
+        Ok(Self { kv, layout: Arc::new(layout) })
     }
 
     /// Another store, laid out as this one.
     pub fn beside(&self, kv: Arc<dyn Kv>) -> Self {
-        Self { kv, layout: self.layout.clone(), gathering: Default::default() }
+        Self { kv, layout: self.layout.clone() }
     }
 
     /// Of this store and those beside it.
@@ -251,10 +249,13 @@ impl Kv for Storage {
         let (operation, key) = purpose(&txn);
         let timed = self.layout.begin(operation, key);
         let txn = self.layout.txn_out(txn)?;
-        self.gathering.join().await;
         let done = timed.end(self.kv.txn(txn).await)?;
         self.layout.learn(done.responses.iter().flat_map(read_by)).await?;
         Ok(self.layout.txn_in(done))
+    }
+
+    fn revision_at_hand(&self) -> Option<Revision> {
+        self.kv.revision_at_hand()
     }
 
     async fn compact(&self, revision: Revision, physical: bool) -> Result<(), KvError> {

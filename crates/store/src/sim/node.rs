@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 use super::network::Chunks;
-use crate::commit::{Message, QUEUE_COMMANDS, Sink, Writer};
+use crate::commit::{Sink, Writer};
 use crate::disk::sim::SimFiles;
 use crate::engine::Engine;
+use crate::inlet::{Inbox, Inlet, Message};
 use crate::keeper::Keeper;
 use crate::kv::KvError;
 use crate::options::EngineOptions;
@@ -65,7 +65,7 @@ impl Drop for Live {
 /// A store without peers on this disk.
 pub(crate) fn start_single(files: &SimFiles, options: &EngineOptions) -> Result<Live, KvError> {
     let Recovered { shared, writer, keeper } = recover(Arc::new(files.clone()), Arc::new(files.clone()), options)?;
-    let (messages, inbox) = mpsc::channel(QUEUE_COMMANDS);
+    let (messages, inbox) = Inlet::new();
     let sink = Sink::Log { writer: messages, keeper: writer.keeper.clone() };
     let tasks = base::Tasks::new();
     let engine = Engine::start(shared, sink, options.clone(), &tasks);
@@ -104,7 +104,7 @@ impl Driver for Seated {
 
 struct Single {
     writer: Writer,
-    inbox: mpsc::Receiver<Message>,
+    inbox: Inbox,
     keeper: Keeper,
 }
 
@@ -114,8 +114,8 @@ impl Driver for Single {
         while batch.len() < most
             && let Ok(message) = self.inbox.try_recv()
         {
-            if let Message::Propose(proposal) = message {
-                batch.push(proposal);
+            if let Message::Propose(group) = message {
+                batch.extend(group.proposals);
             }
         }
         if !batch.is_empty() {
