@@ -115,7 +115,11 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
         if chance > 0.0 && rand::random_bool(chance) {
             leave.cancel();
         }
-        async move { Ok::<_, Infallible>(pipeline::handle(core, request.map(request_body)).await) }
+        async move {
+            let response = pipeline::handle(core, request.map(request_body)).await;
+            base::polling::after_others().await;
+            Ok::<_, Infallible>(response)
+        }
     });
     let io = TokioIo::new(stream);
     if is_h2 {
@@ -136,7 +140,8 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
         connection.await.map_err(|e| e.to_string())
     } else {
         let mut http1 = hyper::server::conn::http1::Builder::new();
-        http1.timer(TokioTimer::new()).pipeline_flush(true);
+        // Without `pipeline_flush`: with it hyper takes all of an answer into memory, however little of it the client reads.
+        http1.timer(TokioTimer::new());
         // A token of its own: it is looked at with every request, and all connections would share the lock of the server's.
         let stop = core.stop.child_token();
         let mut connection = pin!(http1.serve_connection(io, service).with_upgrades());

@@ -112,3 +112,25 @@ async fn a_server_that_was_told_to_stop_serves_until_its_delay_is_over() {
     until("its end", async || drained.is_finished()).await;
     assert!(watch.collect().await.is_ok(), "the watch was ended, not cut");
 }
+
+#[tokio::test]
+async fn nothing_piles_up_for_a_client_that_does_not_read() {
+    const COUNT: usize = 60;
+    let listening = listen(|_| ()).await;
+    let mut watch = listening.get(&format!("{MAPS}?watch=1&labelSelector=large"), &[]).await.into_body();
+    for number in 0..COUNT {
+        let metadata = json!({"name": format!("m{number}"), "labels": {"large": ""}});
+        listening.server.make(MAPS, json!({"metadata": metadata, "data": {"a": "x".repeat(500_000)}})).await;
+        // It waits for the cache, and so the watch has its turn.
+        listening.server.page(&format!("{MAPS}?labelSelector=none")).await;
+    }
+    let metrics = listening.server.page("/metrics").await.1;
+    let told = metrics.lines().find(|line| line.starts_with("apiserver_watch_events_total") && line.contains("configmaps")).unwrap();
+    // What the kernel's buffers hold, 10 MB at most.
+    assert!(told.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < COUNT / 2, "{told}");
+
+    let mut events = 0;
+    while events < COUNT {
+        events += watch.frame().await.unwrap().unwrap().into_data().unwrap().iter().filter(|byte| **byte == b'\n').count();
+    }
+}
