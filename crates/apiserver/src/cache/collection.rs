@@ -227,6 +227,12 @@ impl Collection {
         self.state.read().entries.get(key).map(|e| e.0.clone())
     }
 
+    /// The same, but not what was there before the store got something that cannot be read.
+    pub fn get_sound(&self, key: &str) -> Option<Arc<Entry>> {
+        let state = self.state.read();
+        state.entries.get(key).filter(|_| state.broken.is_empty()).map(|e| e.0.clone())
+    }
+
     /// Entries whose key begins with `prefix`, in order, from `start` on.
     pub fn list(&self, prefix: &str, start: &str, keep: impl FnMut(&Entry) -> bool, limit: usize) -> (Vec<Arc<Entry>>, bool) {
         self.state.read().list(prefix, start, keep, limit)

@@ -52,8 +52,16 @@ impl Source {
         *self.revision.borrow()
     }
 
+    /// Whether the cache is known to have all that the store has.
+    pub fn is_current(&self) -> bool {
+        self.storage.revision_at_hand().is_some_and(|newest| newest <= self.revision())
+    }
+
     /// The newest revision of the store.
     async fn newest(&self) -> Result<i64, KvError> {
+        if let Some(revision) = self.storage.revision_at_hand() {
+            return Ok(revision);
+        }
         let request = RangeRequest::new(KeyRange::one("/registry-revision"));
         Ok(self.storage.range(request).await?.revision)
     }

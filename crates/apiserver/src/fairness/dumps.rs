@@ -69,7 +69,7 @@ fn waiting(requests: &[Request]) -> impl Iterator<Item = &Request> {
 }
 
 fn present(level: &Level) -> Vec<Request> {
-    level.present.lock().requests.values().cloned().collect()
+    level.present.lock().requests()
 }
 
 fn of_level(level: &Level) -> Row {
@@ -121,7 +121,7 @@ fn of_requests(level: &Level, has_details: bool) -> Vec<Row> {
             request.flow.name.clone(),
             request.line.map_or(-1, i64::from).to_string(),
             place.to_string(),
-            request.distinguisher.clone(),
+            request.texts()[0].to_owned(),
             request.arrived.to_string(),
             request.width.seats.to_string(),
             request.width.after.to_string(),
@@ -137,11 +137,12 @@ fn of_requests(level: &Level, has_details: bool) -> Vec<Row> {
 }
 
 fn details(request: &Request) -> [String; 8] {
-    let path = route::parse(&request.path).unwrap_or_default();
+    let [_, user, verb, whole] = request.texts().map(str::to_owned);
+    let path = route::parse(&whole).unwrap_or_default();
     let api_version = if path.group.is_empty() { path.version } else { format!("{}/{}", path.group, path.version) };
     let (namespace, name, part) = (path.namespace, path.name, path.subresource);
     let [namespace, name, part] = [namespace, name, part].map(Option::unwrap_or_default);
-    [request.user.clone(), request.verb.clone(), request.path.clone(), namespace, name, api_version, path.resource, part]
+    [user, verb, whole, namespace, name, api_version, path.resource, part]
 }
 
 fn seat_seconds(number: f64) -> String {

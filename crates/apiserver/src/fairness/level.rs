@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::flows::Flow;
 use super::present::{Entry, Present, Tally};
 use super::queues::{Clock, Queues, Shape, Ticket};
+use super::retry::RetryAfter;
 use super::shares::Demand;
 use super::usage::Timed;
 use super::width::Width;
@@ -27,12 +28,20 @@ pub struct Level {
     widest: AtomicUsize,
     queues: Mutex<Queues<oneshot::Sender<()>>>,
     pub present: Mutex<Present>,
+    pub retry_after: Mutex<RetryAfter>,
 }
 
 impl Level {
     pub fn new(name: &str, is_exempt: bool) -> Self {
         let queues = Mutex::new(Queues::new(base::clock::monotonic()));
-        Self { name: name.to_owned(), is_exempt, widest: AtomicUsize::new(1), queues, present: Mutex::default() }
+        Self {
+            name: name.to_owned(),
+            is_exempt,
+            widest: AtomicUsize::new(1),
+            queues,
+            present: Mutex::default(),
+            retry_after: Mutex::default(),
+        }
     }
 
     pub fn is_exempt(&self) -> bool {
@@ -106,10 +115,9 @@ pub struct Seat {
 }
 
 impl Seat {
-    fn new(flow: &Arc<Flow>, width: Width, line: Option<u32>, since: Instant, asked: &Attributes<'_>, mut entry: Entry) -> Self {
+    fn new(flow: &Arc<Flow>, width: Width, line: Option<u32>, since: Instant, asked: &Attributes<'_>, entry: Entry) -> Self {
         let is_write = is_write(asked);
         flow.meters.began(since, width, is_write);
-        entry.runs();
         Self { flow: flow.clone(), width, line, since, is_watch: asked.verb == "watch", is_write, _entry: entry }
     }
 }
@@ -156,20 +164,23 @@ impl Drop for InLine<'_> {
 
 /// `None`: refused.
 pub async fn enter(flow: &Arc<Flow>, asked: &Attributes<'_>, width: Width, wait: Duration) -> Option<Seat> {
-    let (level, now, entry) = (&flow.level, base::clock::monotonic(), Entry::new(flow, asked, width));
+    let (level, now) = (&flow.level, base::clock::monotonic());
+    let at_once = || Some(Seat::new(flow, width, None, now, asked, Entry::new(flow, asked, width, true)));
     let has_queues = {
         let mut queues = level.queues.lock();
         if level.is_exempt {
             queues.seat(now, width.seats);
-            return Some(Seat::new(flow, width, None, now, asked, entry));
+            drop(queues);
+            return at_once();
         }
         if queues.take(now, width.seats) {
             drop(queues);
             flow.meters.waited(Duration::ZERO, true);
-            return Some(Seat::new(flow, width, None, now, asked, entry));
+            return at_once();
         }
         queues.shape.queues > 0
     };
+    let mut entry = Entry::new(flow, asked, width, false);
     flow.meters.unaccommodated.inc();
     if !has_queues {
         return refused(flow, "concurrency-limit", entry);
@@ -188,6 +199,7 @@ pub async fn enter(flow: &Arc<Flow>, asked: &Attributes<'_>, width: Width, wait:
     if !is_called {
         return refused(flow, "time-out", entry);
     }
+    entry.runs();
     Some(Seat::new(flow, width, Some(ticket.line), then, asked, entry))
 }
 

@@ -11,6 +11,7 @@ mod plain;
 mod plan;
 mod present;
 mod queues;
+mod retry;
 mod scrape;
 mod shares;
 #[cfg(test)]
@@ -120,6 +121,14 @@ impl Fairness {
 }
 
 impl Place {
+    /// For one that has no seat, in upstream's words, which are no Status (server/filters/maxinflight.go).
+    pub fn refusal(&self) -> Response<Body> {
+        let seconds = self.flow.as_ref().map_or(1, |flow| flow.level.retry_after.lock().refuse(base::clock::now().as_second()));
+        let mut response = response::text(429, "Too many requests, please try again later.\n");
+        response.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from(seconds));
+        response
+    }
+
     /// Names the flow schema and the priority level.
     pub fn tell(&self, response: &mut Response<Body>) {
         let Some(flow) = &self.flow else { return };
@@ -143,11 +152,4 @@ impl Place {
         });
         response.map(|body| body.holding(sent))
     }
-}
-
-/// In upstream's words, which are no Status (server/filters/maxinflight.go).
-pub fn refusal() -> Response<Body> {
-    let mut response = response::text(429, "Too many requests, please try again later.\n");
-    response.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
-    response
 }

@@ -1,8 +1,8 @@
 //! Who waits or runs in a priority level now, and how many did: for people who look into an overloaded server.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use jiff::Timestamp;
 
 use super::flows::Flow;
@@ -12,9 +12,17 @@ use crate::auth::Attributes;
 #[derive(Default)]
 pub struct Present {
     next: u64,
-    /// In the order in which they came.
-    pub requests: BTreeMap<u64, Request>,
+    requests: HashMap<u64, Request>,
     pub tally: Tally,
+}
+
+impl Present {
+    /// In the order in which they came.
+    pub fn requests(&self) -> Vec<Request> {
+        let mut requests: Vec<_> = self.requests.iter().collect();
+        requests.sort_unstable_by_key(|(id, _)| **id);
+        requests.into_iter().map(|(_, request)| request.clone()).collect()
+    }
 }
 
 /// Since the level is there.
@@ -29,16 +37,26 @@ pub struct Tally {
 #[derive(Clone)]
 pub struct Request {
     pub flow: Arc<Flow>,
-    pub distinguisher: String,
     pub width: Width,
     pub arrived: Timestamp,
     /// `None`: it waits.
     pub started: Option<Timestamp>,
     /// The queue in which it waits or has waited.
     pub line: Option<u32>,
-    pub user: String,
-    pub verb: String,
-    pub path: String,
+    /// One after the other, and how long each is: every request pays for this.
+    texts: (String, [usize; 4]),
+}
+
+impl Request {
+    /// Its flow's distinguisher, its user, verb and path.
+    pub fn texts(&self) -> [&str; 4] {
+        let mut rest = self.texts.0.as_str();
+        self.texts.1.map(|length| {
+            let text;
+            (text, rest) = rest.split_at(length);
+            text
+        })
+    }
 }
 
 /// Stands for a request as long as it is there.
@@ -49,23 +67,17 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn new(flow: &Arc<Flow>, asked: &Attributes<'_>, width: Width) -> Self {
-        let request = Request {
-            flow: flow.clone(),
-            distinguisher: flow.distinguisher(asked).to_owned(),
-            width,
-            arrived: base::clock::now(),
-            started: None,
-            line: None,
-            user: asked.user.name.clone(),
-            verb: asked.verb.to_owned(),
-            path: asked.path.to_owned(),
-        };
+    /// `runs`: it need not wait.
+    pub fn new(flow: &Arc<Flow>, asked: &Attributes<'_>, width: Width, runs: bool) -> Self {
+        let (texts, arrived) = ([flow.distinguisher(asked), &asked.user.name, asked.verb, asked.path], base::clock::now());
+        let texts = (texts.concat(), texts.map(str::len));
+        let request = Request { flow: flow.clone(), width, arrived, started: runs.then_some(arrived), line: None, texts };
         let mut present = flow.level.present.lock();
         let id = present.next;
         present.next += 1;
+        present.tally.dispatched += u64::from(runs);
         present.requests.insert(id, request);
-        Self { flow: flow.clone(), id, is_called: false }
+        Self { flow: flow.clone(), id, is_called: runs }
     }
 
     pub fn waits(&self, line: u32) {

@@ -2,6 +2,7 @@
 
 use api::StatusError;
 use http::{HeaderValue, Response};
+use kinds::RowRef;
 use store::{KeyRange, Kv, RangeRequest};
 
 use super::call::Call;
@@ -10,7 +11,7 @@ use crate::cache::{Entry, store_error};
 use crate::transport::body::Body;
 use crate::transport::response::respond;
 
-/// Without a resourceVersion the store answers (consistent); with one the cache does, once it is there.
+/// Without a resourceVersion the store answers (consistent), unless the cache has all of it; with one the cache does, once it is there.
 pub async fn get(call: &Call) -> Result<Response<Body>, StatusError> {
     let collection = select::collection(call)?;
     let name = call.name();
@@ -19,6 +20,13 @@ pub async fn get(call: &Call) -> Result<Response<Body>, StatusError> {
         let key = call.key(name);
         list::readable(collection, |one| *one == key[collection.prefix.len()..])?;
         let entry = collection.get(&key[collection.prefix.len()..]).ok_or_else(|| call.not_found(name))?;
+        return reply(call, 200, &entry).await;
+    }
+    // The collection of a definition may be replaced by another at any moment.
+    if matches!(collection.row, RowRef::BuiltIn(_))
+        && call.source()?.is_current()
+        && let Some(entry) = collection.get_sound(&call.key(name)[collection.prefix.len()..])
+    {
         return reply(call, 200, &entry).await;
     }
     let entry = read(call, name).await?.ok_or_else(|| call.not_found(name))?;

@@ -108,7 +108,7 @@ pub async fn handle(core: Arc<Core>, request: Request<RequestBody>) -> Response<
     let trace = core.traces.as_ref().map(|traces| (traces, Traces::begin(&request)));
     let mut seen = Seen::default();
     let record = Arc::new(Record::default());
-    let served = AssertUnwindSafe(serve(core.clone(), request, &mut seen, &record)).catch_unwind().await;
+    let served = AssertUnwindSafe(serve(&core, request, &mut seen, &record)).catch_unwind().await;
     let response = match served {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => response::status(&error),
@@ -138,26 +138,26 @@ pub async fn handle(core: Arc<Core>, request: Request<RequestBody>) -> Response<
 }
 
 async fn serve(
-    core: Arc<Core>,
+    core: &Arc<Core>,
     request: Request<RequestBody>,
     seen: &mut Seen,
     record: &Arc<Record>,
 ) -> Result<Response<Body>, StatusError> {
     let (mut parts, body) = request.into_parts();
     let asked = Asked::of(&parts);
-    let user = audited::identify(&core, &mut parts, &asked, record).await?;
+    let user = audited::identify(core, &mut parts, &asked, record).await?;
     seen.held = Held::of(&parts.extensions);
     seen.is_trusted = core.traces.is_some() && (user.is_in("system:masters") || user.is_in("system:monitoring"));
     let attributes = asked.attributes(&user, parts.uri.path());
-    if let Some(refusal) = take_place(&core, &asked, &attributes, seen).await {
+    if let Some(refusal) = take_place(core, &asked, &attributes, seen).await {
         return Ok(refusal);
     }
-    audited::authorize(&core, &attributes, record).await?;
+    audited::authorize(core, &attributes, record).await?;
     let Asked { path: Some(path), query, verb: Cow::Borrowed(verb) } = asked else {
-        return non_resource(core, &user, Request::from_parts(parts, body)).await;
+        return non_resource(core.clone(), &user, Request::from_parts(parts, body)).await;
     };
     if let Some(extension) = core.aggregation.find(&path.group, &path.version) {
-        return extension.serve(&core, &user, Request::from_parts(parts, body)).boxed().await;
+        return extension.serve(core, &user, Request::from_parts(parts, body)).boxed().await;
     }
     let Some(resource) = core.table.now().find(&path.group, &path.version, &path.resource).cloned() else { return Ok(no_such_page()) };
     seen.labels = Some(Labels::of(&resource, &path, verb));
@@ -232,7 +232,7 @@ async fn take_place(core: &Core, asked: &Asked, attributes: &Attributes<'_>, see
     {
         seen.labels = Some(Labels::of(resource, path, verb));
     }
-    Some(fairness::refusal())
+    Some(seen.place.refusal())
 }
 
 /// How many seats the request takes; what other servers do costs this one little.

@@ -208,10 +208,10 @@ impl Watcher {
         }
     }
 
-    /// Where many follow the same objects, changes that come quickly go out together: else sending would take all the time there is.
+    /// Where many follow the same objects, changes that come quickly go out together: so sending takes half a core at most.
     async fn gather(&self) {
         let watches = if self.is_wide { self.collection.watches() } else { 0 };
-        let pause = TELLING_ONE.saturating_mul(u32::try_from(watches).unwrap_or(u32::MAX)).min(LONGEST_PAUSE);
+        let pause = TELLING_ONE.saturating_mul(u32::try_from(watches * 2).unwrap_or(u32::MAX)).min(LONGEST_PAUSE);
         // Timers know milliseconds.
         if pause >= Duration::from_millis(1) {
             tokio::time::sleep_until(self.last + pause).await;

@@ -367,5 +367,14 @@ async fn an_update_sees_what_another_server_has_just_done() {
     cached("1").await;
     kv.delete(store::KeyRange::one(KEY)).await.unwrap();
     assert_eq!(ask("PATCH", "/c", json!({"data": {"a": "1"}})).await, 404);
+
+    // So does a read, and it knows of what the cache could not take.
+    cached("1").await;
+    assert_eq!(ask("GET", "/c", json!({})).await, 200);
+    kv.delete(store::KeyRange::one(KEY)).await.unwrap();
+    assert_eq!(ask("GET", "/c", json!({})).await, 404);
+    cached("1").await;
+    kv.put(store::PutRequest::new(KEY, "no JSON")).await.unwrap();
+    assert_eq!((ask("GET", "", json!({})).await, ask("GET", "/c", json!({})).await), (500, 500));
     tasks.stop();
 }
