@@ -4,8 +4,17 @@ use std::future::Future;
 
 use futures::future::join_all;
 
-/// No batch is larger.
-const AT_ONCE: usize = 500;
+/// No more calls are under way: the server's queues take 300 of one user, and refuse the rest.
+const AT_ONCE: usize = 128;
+
+/// Runs all `total` calls, whatever becomes of them; what they give is in their order.
+pub async fn all<F: Future>(total: usize, mut call: impl FnMut(usize) -> F) -> Vec<F::Output> {
+    let mut results = Vec::with_capacity(total);
+    for first in (0..total).step_by(AT_ONCE) {
+        results.extend(join_all((first..total.min(first + AT_ONCE)).map(&mut call)).await);
+    }
+    results
+}
 
 /// Runs `total` calls in batches of 1, 2, 4, ... and stops after a batch with a failure (`slowStartBatch` in pkg/controller/replicaset). Returns how many
 /// succeeded and the first failure.
@@ -47,5 +56,20 @@ mod tests {
         assert_eq!(check(10, 3).await, (6, Some(3)), "batches 0, 1-2, 3-6");
         let (done, failure) = start_with(4, 10, async |index| if index == 5 { Err(index) } else { Ok(()) }).await;
         assert_eq!((done, failure), (9, Some(5)), "batches 0-3, 4-9");
+    }
+
+    #[tokio::test]
+    async fn few_are_under_way_at_once() {
+        let (now, most) = (std::cell::Cell::new(0), std::cell::Cell::new(0));
+        let call = async |index| {
+            now.set(now.get() + 1);
+            most.set(most.get().max(now.get()));
+            tokio::task::yield_now().await;
+            now.set(now.get() - 1);
+            index
+        };
+        assert_eq!(all(500, call).await, (0..500).collect::<Vec<_>>());
+        assert_eq!(start_with(500, 500, async |index| Ok::<_, ()>(_ = call(index).await)).await, (500, None));
+        assert_eq!(most.get(), AT_ONCE);
     }
 }

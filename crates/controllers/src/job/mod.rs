@@ -19,7 +19,6 @@ use api::batch::v1::{Job, JobSpec, JobStatus};
 use api::meta::v1::OwnerReference;
 use api::selector::Selector;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
-use futures::future::join_all;
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use parking_lot::Mutex;
@@ -181,7 +180,7 @@ impl JobController {
 
     /// Deletes and creates. What was done counts even if something failed.
     async fn manage(&self, key: &ObjectKey, job: &Job, spec: &JobSpec, plan: &Plan, group: Option<&str>) -> (Managed, Option<kube::Error>) {
-        let results = join_all(plan.delete.iter().map(|pod| self.delete(key, job, pod, plan.count_deleted))).await;
+        let results = batch::all(plan.delete.len(), |at| self.delete(key, job, &plan.delete[at], plan.count_deleted)).await;
         let mut managed = Managed::default();
         let mut failure = None;
         for (pod, result) in plan.delete.iter().zip(results) {
@@ -236,7 +235,7 @@ impl JobController {
     async fn release(&self, key: &ObjectKey, all: &[Arc<KnownPod>], release: &[Arc<KnownPod>]) -> (HashSet<String>, Option<kube::Error>) {
         let mut tracked: HashSet<String> =
             all.iter().filter(|pod| view::has_finalizer(pod)).filter_map(|pod| pod.metadata.uid.clone()).collect();
-        let results = join_all(release.iter().map(|pod| self.drop_finalizer(pod))).await;
+        let results = batch::all(release.len(), |at| self.drop_finalizer(&release[at])).await;
         let mut failure = None;
         for (pod, result) in release.iter().zip(results) {
             match result {

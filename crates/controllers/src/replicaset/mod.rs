@@ -160,7 +160,7 @@ impl<K: Set> ReplicaSetController<K> {
                 }
             }
         };
-        let results = futures::future::join_all((0..plan.delete.len()).map(one)).await;
+        let results = batch::all(plan.delete.len(), one).await;
         results.into_iter().collect::<std::result::Result<(), kube::Error>>().map_err(Error::from)
     }
 

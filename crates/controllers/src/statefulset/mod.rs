@@ -162,7 +162,7 @@ impl StatefulSetController {
             self.written_claims.changed(key, &changed);
         }
         let one = async |index: usize| self.delete(key, set, &plan.delete[index]).await;
-        let results = futures::future::join_all((0..plan.delete.len()).map(one)).await;
+        let results = batch::all(plan.delete.len(), one).await;
         results.into_iter().collect()
     }
 
