@@ -65,7 +65,14 @@ impl Script {
                     return std::future::pending().await;
                 };
                 let code = shared.codes.lock().get(&index).copied().unwrap_or(200);
-                Ok::<_, BoxError>(Response::builder().status(code).body(Body::from(answer.clone().into_bytes()))?)
+                let mut response = Response::builder().status(code);
+                // As the server does it.
+                if let Some(seconds) =
+                    serde_json::from_str::<Value>(answer).ok().and_then(|status| status["details"]["retryAfterSeconds"].as_u64())
+                {
+                    response = response.header(http::header::RETRY_AFTER, seconds);
+                }
+                Ok::<_, BoxError>(response.body(Body::from(answer.clone().into_bytes()))?)
             }
         });
         Client::new(service, "default")

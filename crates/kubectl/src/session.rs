@@ -25,6 +25,8 @@ use crate::resources::Resources;
 use crate::trace::{self, Trace};
 
 const JSON: &str = "application/json";
+/// As upstream's client (client-go/rest/request.go).
+const RETRIES: usize = 10;
 
 /// What every command takes.
 pub const FLAGS: &[Flag] = &[
@@ -174,9 +176,7 @@ impl Session {
     /// Any request: those that want another protocol have headers of their own.
     pub async fn ask(&self, request: Request<Body>) -> Result<Response<Body>> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let trace = Trace::of(self.verbosity, &self.server, &request);
-        let response = self.client.send(request).await.map_err(|error| self.unreachable(&error))?;
-        trace.answered(&response);
+        let response = self.insist(request).await?;
         for warning in response.headers().get_all(header::WARNING) {
             if let Some(text) = warning.to_str().ok().and_then(warning_text) {
                 eprintln!("Warning: {text}");
@@ -192,6 +192,26 @@ impl Session {
             Ok(status) if !status.message.is_empty() => Refused(Box::new(status)).into(),
             _ => Refused(Box::new(bare_refusal(code.as_u16(), &method, &path, &String::from_utf8_lossy(&body)))).into(),
         })
+    }
+
+    /// A server that is busy says when to come again.
+    async fn insist(&self, mut request: Request<Body>) -> Result<Response<Body>> {
+        let mut retries = 0;
+        loop {
+            let (head, body) = request.into_parts();
+            let again = body.try_clone().filter(|_| retries < RETRIES).map(|body| Request::from_parts(head.clone(), body));
+            request = Request::from_parts(head, body);
+            let trace = Trace::of(self.verbosity, &self.server, &request);
+            let response = self.client.send(request).await.map_err(|error| self.unreachable(&error))?;
+            trace.answered(&response);
+            let after = response.headers().get(header::RETRY_AFTER).filter(|_| matches!(response.status().as_u16(), 429 | 500..));
+            let Some((again, seconds)) = again.zip(after.and_then(|after| after.to_str().ok()?.parse::<u32>().ok())) else {
+                return Ok(response);
+            };
+            drop(response);
+            tokio::time::sleep(Duration::from_secs(seconds.into())).await;
+            (request, retries) = (again, retries + 1);
+        }
     }
 
     fn unreachable(&self, error: &client::kube::Error) -> anyhow::Error {
@@ -385,5 +405,32 @@ fn override_user(user: &mut AuthInfo, given: &Given) {
     }
     if let Some(uid) = given.some("as-uid") {
         user.impersonate_uid = Some(uid.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::{Script, status};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_server_is_asked_again_when_it_says() {
+        // How it ends, after how many requests and seconds.
+        let check = async |refusals: usize, code: u16, after: Option<u64>| {
+            let mut refusal = status(code, "Busy");
+            refusal["details"] = json!({"retryAfterSeconds": after});
+            let script = Script::new(std::iter::repeat_n(refusal.to_string(), refusals).chain(["{}".to_owned()]));
+            (0..refusals).for_each(|index| script.code(index, code));
+            let started = base::clock::monotonic();
+            let answer = Session::scripted(&script).json(Method::POST, "/api/v1/nodes", json!({"a": 1})).await;
+            assert!(script.requests().iter().all(|request| request == r#"POST /api/v1/nodes {"a":1}"#));
+            (answer.is_ok(), script.requests().len(), started.elapsed().as_secs())
+        };
+        assert_eq!(check(2, 429, Some(4)).await, (true, 3, 8));
+        assert_eq!(check(11, 503, Some(1)).await, (false, 11, 10));
+        assert_eq!(check(1, 429, None).await, (false, 1, 0));
+        assert_eq!(check(1, 409, Some(1)).await, (false, 1, 0));
     }
 }
