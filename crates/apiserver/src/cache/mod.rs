@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use api::{Reason, StatusError};
 use bytes::Bytes;
-use futures::future::OptionFuture;
 use hashbrown::HashMap;
 use store::{Event as StoreEvent, EventKind as StoreEventKind, KeyRange, KeyValue, Kv, KvError, RangeRequest, Watch, WatchRequest};
 
@@ -67,6 +66,7 @@ impl Cache {
         let range = KeyRange::prefix(ROOT);
         let end = range.end.clone().unwrap_or_default();
         let mut found: HashMap<String, Vec<Result<Entry, Broken>>> = HashMap::new();
+        let mut start = range.key;
         // First the definitions: they say what else is an object.
         let defined = source.storage.range(RangeRequest::new(KeyRange::prefix(definitions::PREFIX))).await?;
         let revision = defined.revision;
@@ -74,22 +74,19 @@ impl Cache {
             self.tables.reset(&defined.kvs);
         }
         let table = self.tables.now();
-        let fetch = |start: Bytes| source.storage.range(RangeRequest::new(KeyRange::between(start, end.clone())).limit(PAGE).at(revision));
-        let mut next = Some(fetch(range.key).await);
-        while let Some(page) = next.transpose()? {
-            let after = page.kvs.last().filter(|_| page.more).map(|last| [last.key.as_ref(), b"\0"].concat().into());
-            let index = async {
-                for some in page.kvs.chunks(PAGE / 10) {
-                    // The store reads the next page meanwhile.
-                    tokio::task::yield_now().await;
-                    for kv in some {
-                        if let Some((collection, key)) = self.locate(source, &table, &kv.key) {
-                            found.entry_ref(collection.prefix.as_str()).or_default().push(read(collection, kv, key));
-                        }
-                    }
+        loop {
+            let request = RangeRequest::new(KeyRange::between(start, end.clone())).limit(PAGE).at(revision);
+            let page = source.storage.range(request).await?;
+            let Some(last) = page.kvs.last() else { break };
+            start = [last.key.as_ref(), b"\0"].concat().into();
+            for kv in page.kvs {
+                if let Some((collection, key)) = self.locate(source, &table, &kv.key) {
+                    found.entry(collection.prefix.clone()).or_default().push(read(collection, &kv, key));
                 }
-            };
-            (next, ()) = tokio::join!(OptionFuture::from(after.map(fetch)), index);
+            }
+            if !page.more {
+                break;
+            }
         }
         for collection in table.collections().filter(|collection| self.holds(source, collection)) {
             collection.reset(found.remove(&collection.prefix).unwrap_or_default(), revision);

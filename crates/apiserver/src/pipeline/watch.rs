@@ -208,9 +208,10 @@ impl Watcher {
         }
     }
 
-    /// Where many follow the same objects, changes that come quickly go out together: so sending takes half a core at most.
+    /// Where many follow the same objects, changes that come quickly go out together, or sending would leave the writers no time.
     async fn gather(&self) {
         let watches = if self.is_wide { self.collection.watches() } else { 0 };
+        // Twice as long as telling them all takes.
         let pause = TELLING_ONE.saturating_mul(u32::try_from(watches * 2).unwrap_or(u32::MAX)).min(LONGEST_PAUSE);
         // Timers know milliseconds.
         if pause >= Duration::from_millis(1) {
