@@ -91,6 +91,8 @@ async fn setup() -> Setup {
         let (code, changed) = setup.ask(Method::PUT, &format!("/api/v1/namespaces/default/pods/{name}/status"), "", pod).await;
         assert_eq!(code, 200, "{changed}");
     }
+    // Metrics are made from the cache, and a list waits for that.
+    assert_eq!(setup.get("/api/v1/pods").await.0, 200);
     setup
 }
 
