@@ -9,4 +9,5 @@ pub mod pretty;
 pub mod query;
 pub mod response;
 pub mod tls;
+mod unread;
 pub mod websocket;

@@ -15,6 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::body::request_body;
 use super::certificates::Certificates;
+use super::unread::Kept;
 use crate::auth::{PeerAddress, PeerCertificates};
 use crate::options::Options;
 use crate::pipeline::{self, Core};
@@ -116,7 +117,12 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
             leave.cancel();
         }
         async move {
-            let response = pipeline::handle(core, request.map(request_body)).await;
+            let mut kept = None;
+            let request = request.map(|body| if is_h2 { request_body(kept.insert(Kept::new(body)).clone()) } else { request_body(body) });
+            let response = pipeline::handle(core, request).await;
+            if let Some(kept) = kept {
+                kept.finish().await;
+            }
             base::polling::after_others().await;
             Ok::<_, Infallible>(response)
         }

@@ -134,3 +134,15 @@ async fn nothing_piles_up_for_a_client_that_does_not_read() {
         events += watch.frame().await.unwrap().unwrap().into_data().unwrap().iter().filter(|byte| **byte == b'\n').count();
     }
 }
+
+#[tokio::test]
+async fn a_refusal_waits_a_moment_for_the_body() {
+    let listening = listen(|_| ()).await;
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), listening.connect("h2").await).await.unwrap();
+    tokio::spawn(connection);
+    let never = http_body_util::StreamBody::new(futures::stream::pending::<Result<hyper::body::Frame<Bytes>, std::io::Error>>());
+    let request = Request::post(format!("https://x{MAPS}")).header("authorization", "Bearer wrong").body(never).unwrap();
+    let started = base::clock::monotonic();
+    assert_eq!(sender.send_request(request).await.unwrap().status(), 401);
+    assert!(started.elapsed() >= Duration::from_millis(100));
+}
