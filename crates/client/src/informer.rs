@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
+use api::core::v1::Node;
 use base::Tasks;
 use kube::Client;
 use parking_lot::{Mutex, RwLock};
@@ -17,6 +18,7 @@ use self::cache::Cache;
 pub use self::subscription::Subscription;
 use crate::api::{Api, Collection};
 use crate::erased::{AnyArc, AnyObject, Decoder, typed};
+use crate::known::KnownPod;
 use crate::meta::{Object, ObjectKey, revision_of};
 use crate::watch::{Selection, Step, follow_any};
 
@@ -90,6 +92,26 @@ struct Registry {
     selected: Mutex<HashMap<(TypeId, Selection), Weak<Shared>>>,
     /// By the type that is kept, with the type that is read.
     trims: Mutex<HashMap<TypeId, (Decoder, Trim)>>,
+}
+
+/// The large collections, which components of one process that begin and end together keep once.
+#[derive(Clone)]
+pub struct Common {
+    pub pods: Informer<KnownPod>,
+    pub nodes: Informer<Node>,
+}
+
+impl Common {
+    pub fn start(client: Client, tasks: Tasks) -> Self {
+        let informers = Informers::new(client, tasks);
+        Self { pods: informers.of(), nodes: informers.of() }
+    }
+
+    /// Makes them a component's own, before it asks for any. They keep its handlers for as long as they live.
+    pub fn lend(&self, to: &Informers) {
+        let both = [(TypeId::of::<KnownPod>(), self.pods.shared.clone()), (TypeId::of::<Node>(), self.nodes.shared.clone())];
+        to.shared.whole.lock().extend(both);
+    }
 }
 
 /// Drops what nobody reads.

@@ -1,18 +1,17 @@
 //! A Kubernetes client: connections over HTTPS or in process, informers, work queues, events, leader election.
 //! Must not know a server's internals nor decide anything about objects.
 
-mod alike;
 pub mod api;
 pub mod connect;
 mod decoded;
 mod erased;
 mod events;
 pub mod informer;
+pub mod known;
 pub mod leader;
 pub mod limit;
 pub mod meta;
 pub mod metrics;
-mod part_of;
 pub mod patience;
 pub mod queue;
 pub mod recorder;
@@ -21,10 +20,9 @@ pub mod servers;
 mod trust;
 pub mod watch;
 
-pub use alike::Alikes;
 pub use api::Api;
 pub use connect::{ConnectError, Executor, InProcessUser, config, from_config, from_kubeconfig, in_process};
-pub use informer::{Delta, Informer, Informers, Subscription};
+pub use informer::{Common, Delta, Informer, Informers, Subscription};
 pub use kube::{self, Client, Resource, ResourceExt};
 pub use leader::{LeaderElector, LeaderOptions};
 pub use meta::{Object, ObjectKey, controller_of, is_controlled_by, key_of, object_ref, owner_reference};

@@ -32,7 +32,8 @@ impl Manner {
         matches!(self, Self::Lenient)
     }
 
-    pub(crate) fn fill_without(self, slot: Slot<'_>, skipped: Skipped, from: &mut Cursor<'_>) -> Option<()> {
+    /// The same, but for the field at the end of a path of names.
+    pub fn fill_without(self, slot: Slot<'_>, skipped: Skipped, from: &mut Cursor<'_>) -> Option<()> {
         match slot {
             Slot::Fields(own) => self.fields(own, skipped, from)?,
             Slot::List(own) => self.list(own, from)?,

@@ -77,7 +77,7 @@ impl Scripted {
         Self { context: Context::new(Clients::per_controller(caches, move |_| own.clone()), Tasks::new()), script }
     }
 
-    pub fn pod(&self) -> crate::known::KnownPod {
+    pub fn pod(&self) -> client::known::KnownPod {
         serde_json::from_str(Self::POD).expect("a pod")
     }
 

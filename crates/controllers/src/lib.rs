@@ -22,7 +22,6 @@ mod frame;
 mod garbagecollector;
 mod horizontalpodautoscaling;
 mod job;
-mod known;
 mod localpath;
 mod manager;
 mod namespace;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::apps::v1::ReplicaSet;
-use api::core::v1::ReplicationController;
+use api::core::v1::{Node, ReplicationController};
 use base::Tasks;
 use client::leader::Ended;
-use client::{LeaderElector, LeaderOptions};
+use client::{Common, LeaderElector, LeaderOptions};
 use pki::jws::SigningKey;
 use prometheus_client::registry::Registry;
 
@@ -126,6 +126,7 @@ pub struct ControllerManager {
     clients: Clients,
     metrics: Metrics,
     root_ca: Option<String>,
+    common: Option<Common>,
     ranges: Vec<Ranges>,
     signers: Vec<Signer>,
     /// Signs the tokens that Secrets ask for.
@@ -164,6 +165,7 @@ impl ControllerManager {
             clients,
             metrics: Metrics::new(registry),
             root_ca,
+            common: None,
             ranges,
             signers,
             token_key,
@@ -175,6 +177,12 @@ impl ControllerManager {
     /// Publishes this CA bundle (PEM) instead of a file's.
     pub fn with_root_ca(mut self, bundle: String) -> Self {
         self.root_ca = Some(bundle);
+        self
+    }
+
+    /// Reads pods and nodes where others of this process do.
+    pub fn with_common(mut self, common: Option<Common>) -> Self {
+        self.common = common;
         self
     }
 
@@ -216,7 +224,10 @@ impl ControllerManager {
 
     fn start(self, tasks: &Tasks) {
         let context = Context::new(self.clients, tasks.clone());
-        crate::known::register(&context.informers);
+        match &self.common {
+            Some(common) => common.lend(&context.informers),
+            None => _ = context.informers.condensed::<Node>(without_lists),
+        }
         let starter = Starter { options: &self.options, tasks, metrics: &self.metrics };
         let options = &self.options;
         starter.start("serviceaccount-controller", 1, || ServiceAccountController::new(&context));
@@ -339,6 +350,15 @@ fn signers(options: &Options) -> Result<Vec<Signer>, StartError> {
     }
     signers.iter().try_for_each(|signer| signer.authority().map(drop))?;
     Ok(signers)
+}
+
+/// A node without its lists of images and runtimes, where it has any: no controller reads them.
+fn without_lists(whole: &Node) -> Option<Node> {
+    whole.status.as_ref().filter(|status| status.images.is_some() || status.runtime_handlers.is_some())?;
+    let mut node = whole.clone();
+    let status = node.status.as_mut()?;
+    (status.images, status.runtime_handlers) = (None, None);
+    Some(node)
 }
 
 fn token_key(path: &Path) -> Result<SigningKey, StartError> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use apiserver::ApiServer;
 use base::{Backoff, Tasks};
-use client::{Api, Client, Recorder};
+use client::{Api, Client, Common, Recorder};
 use controllers::{Clients, ControllerManager};
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
@@ -91,6 +91,8 @@ struct ControlPlane<'a> {
     /// What control planes do in turns; it ends by itself when `tasks` are stopped.
     turns: &'a Tasks,
     is_alone: bool,
+    /// Of the one that is alone: scheduler and controllers of others come and go with their turns.
+    common: Option<Common>,
     /// Of the machine, the usual family first.
     addresses: Vec<IpAddr>,
     node: String,
@@ -112,7 +114,9 @@ async fn start(options: &UpOptions, database: &Database, tasks: &Tasks, turns: &
     server.serve(tasks).await?;
     write_state(&layout, options)?;
     let ca_pem = pki::files::read_required(&layout.pki().join("ca.crt"))?;
-    let plane = ControlPlane { options, tasks, turns, is_alone: database.is_alone(), addresses, node, networking, server, ca_pem };
+    let is_alone = database.is_alone();
+    let common = is_alone.then(|| Common::start(program(&server, "kube-controller-manager"), tasks.clone()));
+    let plane = ControlPlane { options, tasks, turns, is_alone, common, addresses, node, networking, server, ca_pem };
     let admin = access::in_process(&plane.server, "oxikube", "oxikube", &["system:masters"]);
     plane.start(&admin).await?;
     if !plane.is_alone {
@@ -223,18 +227,19 @@ fn apiserver_options(options: &UpOptions, layout: &Layout, address: IpAddr) -> R
     Ok(flags)
 }
 
-impl ControlPlane<'_> {
-    /// The client of a program that upstream has too.
-    fn client(&self, program: &'static str) -> Client {
-        access::in_process(&self.server, program, &format!("system:{program}"), &[])
-    }
+/// The client of a program that upstream has too.
+fn program(server: &ApiServer, name: &'static str) -> Client {
+    access::in_process(server, name, &format!("system:{name}"), &[])
+}
 
+impl ControlPlane<'_> {
     async fn start(&self, admin: &Client) -> Result<()> {
-        let client = self.client("kube-scheduler");
-        let gates = further(self.options)?.feature_gates;
-        self.in_turns("kube-scheduler", client.clone(), move |tasks| schedule(client.clone(), gates.clone(), tasks)).await?;
-        let (work, client) = (self.controllers()?, self.client("kube-controller-manager"));
+        // First those that do not wait for their caches.
+        let (work, client) = (self.controllers()?, program(&self.server, "kube-controller-manager"));
         self.in_turns("kube-controller-manager", client, move |tasks| ready(work.start(&tasks))).await?;
+        let (client, gates, common) = (program(&self.server, "kube-scheduler"), further(self.options)?.feature_gates, self.common.clone());
+        self.in_turns("kube-scheduler", client.clone(), move |tasks| schedule(client.clone(), gates.clone(), common.clone(), tasks))
+            .await?;
         if self.options.entrance.ingress {
             let client = access::account(&self.server, "oxikube", entrance::ACCOUNT);
             entrance::start(&self.options.entrance, admin, &client, &self.addresses, self.tasks).await?;
@@ -279,11 +284,17 @@ impl ControlPlane<'_> {
             flags.push(format!("--cluster-signing-cert-file={}", certificate.display()));
             flags.push(format!("--cluster-signing-key-file={}", key.display()));
         }
-        let root = self.client("kube-controller-manager");
+        let root = program(&self.server, "kube-controller-manager");
         let server = self.server.clone();
         // As with --use-service-account-credentials: every controller has just its own rights.
         let clients = Clients::per_controller(root, move |account| access::account(&server, "kube-controller-manager", account));
-        Ok(Controllers { flags: component::from_flags(&flags)?, clients, node: self.node.clone(), ca_pem: self.ca_pem.clone() })
+        Ok(Controllers {
+            flags: component::from_flags(&flags)?,
+            clients,
+            common: self.common.clone(),
+            node: self.node.clone(),
+            ca_pem: self.ca_pem.clone(),
+        })
     }
 
     /// This machine is a node too.
@@ -303,22 +314,24 @@ impl ControlPlane<'_> {
             addresses: self.addresses.clone(),
             networking: self.networking.clone(),
             access: Access::InProcess(self.server.clone()),
+            nodes: self.common.as_ref().map(|common| common.nodes.clone()),
         };
         node.start(network_folder, kubelet).await
     }
 }
 
 /// The feature gates of the API server hold for all parts of the control plane.
-async fn schedule(client: Client, feature_gates: Vec<String>, tasks: Tasks) -> Result<()> {
+async fn schedule(client: Client, feature_gates: Vec<String>, common: Option<Common>, tasks: Tasks) -> Result<()> {
     let recorder = Recorder::new(client.clone(), "default-scheduler", "");
     let flags = scheduler::Options { leader_elect: false, secure_port: 0, feature_gates, ..scheduler::Options::default() };
-    Ok(scheduler::Scheduler::new(flags, client, recorder)?.start(&tasks).await?)
+    Ok(scheduler::Scheduler::new(flags, client, recorder)?.with_common(common).start(&tasks).await?)
 }
 
 /// The controllers, ready to begin again and again.
 struct Controllers {
     flags: controllers::Options,
     clients: Clients,
+    common: Option<Common>,
     node: String,
     ca_pem: String,
 }
@@ -327,7 +340,7 @@ impl Controllers {
     fn start(&self, tasks: &Tasks) -> Result<()> {
         let mut registry = prometheus_client::registry::Registry::default();
         let manager = ControllerManager::new(self.flags.clone(), self.clients.clone(), &self.node, &mut registry)?;
-        let manager = manager.with_root_ca(self.ca_pem.clone());
+        let manager = manager.with_root_ca(self.ca_pem.clone()).with_common(self.common.clone());
         let group = tasks.clone();
         tasks.spawn_critical("kube-controller-manager", async move {
             manager.run(group).await;

@@ -77,7 +77,7 @@ async fn start(member: &Member, tasks: &Tasks) -> Result<()> {
     let config = client::config(&layout.kubelet_conf()).await?;
     tasks.spawn_critical("a ready api server", client::servers::tend(config));
     let network_folder = runtime.await.context("starting the container runtime")??;
-    let node = Node { options, tasks, name, addresses, networking: member.networking.clone(), access };
+    let node = Node { options, tasks, name, addresses, networking: member.networking.clone(), access, nodes: None };
     node.start(network_folder, kubelet).await
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use base::Tasks;
-use client::{Informers, Recorder};
+use client::{Informer, Informers, Recorder};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -68,6 +68,8 @@ pub struct Node<'a> {
     pub addresses: Vec<IpAddr>,
     pub networking: Networking,
     pub access: Access,
+    /// All nodes, where a control plane in this process keeps them anyway.
+    pub nodes: Option<Informer<api::core::v1::Node>>,
 }
 
 impl Node<'_> {
@@ -106,8 +108,8 @@ impl Node<'_> {
             pod_uplink_mtu: 0,
         };
         let client = self.client(Part::Network);
-        let (nodes, recorder) =
-            (Informers::new(client.clone(), self.tasks.clone()).of(), Recorder::new(client, "oxikube-network", &self.name));
+        let nodes = self.nodes.clone().unwrap_or_else(|| Informers::new(client.clone(), self.tasks.clone()).of());
+        let recorder = Recorder::new(client, "oxikube-network", &self.name);
         let agent = network::agent::Agent::new(flags, Arc::new(host::LinuxNet::here()?), nodes, recorder);
         self.tasks.spawn_critical("network", agent.run());
         Ok(())

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::core::v1::Node;
 use client::Client;
+use client::known::KnownPod;
 use codec::Codec;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
@@ -17,7 +18,6 @@ use self::answers::Answer;
 use crate::SchedulerError;
 use crate::advice::Advice;
 use crate::config::ExtenderFile;
-use crate::known::KnownPod;
 use crate::preemption::Room;
 use crate::state::PodInfo;
 
@@ -29,6 +29,11 @@ pub(crate) struct Extender {
     file: ExtenderFile,
     timeout: Duration,
     client: OnceLock<Client>,
+}
+
+/// A pod as extenders get it.
+fn sent(pod: &KnownPod) -> Value {
+    pod.whole.as_ref().map_or_else(|| pod.encode_value(), |whole| whole.encode_value())
 }
 
 impl Extender {
@@ -106,10 +111,10 @@ impl Extender {
     fn question(&self, pod: &KnownPod, nodes: &[Arc<Node>]) -> Value {
         if self.file.node_cache_capable {
             let names: Vec<&str> = nodes.iter().filter_map(|node| node.metadata.name.as_deref()).collect();
-            return json!({ "Pod": pod.sent(), "Nodes": null, "NodeNames": names });
+            return json!({ "Pod": sent(pod), "Nodes": null, "NodeNames": names });
         }
         let items: Vec<Value> = nodes.iter().map(|node| node.encode_value()).collect();
-        json!({ "Pod": pod.sent(), "Nodes": { "metadata": {}, "items": items }, "NodeNames": null })
+        json!({ "Pod": sent(pod), "Nodes": { "metadata": {}, "items": items }, "NodeNames": null })
     }
 
     /// Takes away the nodes that the extender does not want.
@@ -157,13 +162,13 @@ impl Extender {
         let victims = |room: &Arc<Room>| {
             let pods: Vec<Value> = match self.file.node_cache_capable {
                 true => room.victims.iter().map(|victim| json!({ "UID": victim.uid })).collect(),
-                false => room.victims.iter().map(|victim| victim.pod.sent()).collect(),
+                false => room.victims.iter().map(|victim| sent(&victim.pod)).collect(),
             };
             (room.node.clone(), json!({ "Pods": pods, "NumPDBViolations": room.violations }))
         };
         let all: serde_json::Map<String, Value> = rooms.iter().map(victims).collect();
         let (full, meta) = if self.file.node_cache_capable { (Value::Null, all.into()) } else { (all.into(), Value::Null) };
-        let question = json!({ "Pod": pod.sent(), "NodeNameToVictims": full, "NodeNameToMetaVictims": meta });
+        let question = json!({ "Pod": sent(pod), "NodeNameToVictims": full, "NodeNameToMetaVictims": meta });
         let answer = self.ask(&self.file.preempt_verb, question).await?;
         answer.rooms(&rooms)
     }

@@ -11,7 +11,6 @@ mod extender;
 mod follow;
 pub mod framework;
 pub mod gangs;
-pub mod known;
 pub mod looks;
 pub mod no_fit;
 mod outcome;

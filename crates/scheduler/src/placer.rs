@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::core::v1::Node;
 use api::scheduling::v1alpha2::PodGroup;
 use base::clock;
+use client::known::KnownPod;
 use client::{Delta, ObjectKey};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -15,7 +16,6 @@ use crate::advice::EXTENDER;
 use crate::cycle::{self, Chance};
 use crate::framework::{ClusterEvent, Events, VolumeWrite};
 use crate::gangs::Report;
-use crate::known::KnownPod;
 use crate::no_fit::NoFit;
 use crate::preemption::{self, Room};
 use crate::profile::Profile;
@@ -208,7 +208,7 @@ impl Placer {
             }
         };
         let is_over = pod::is_over(pod);
-        match pod::node_name(pod) {
+        match pod.node_name() {
             Some(_) if is_over => self.pod_left(pod),
             Some(_) => self.pod_is_bound(old, pod),
             None => self.pod_waits(old, pod, is_over),

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::meta::v1::Time;
+use client::known::KnownPod;
 
 use crate::cycle::Attempt;
 use crate::framework::PostFilter;
-use crate::known::KnownPod;
 use crate::no_fit::availability;
 use crate::state::{NodeInfo, PodInfo, groups};
 

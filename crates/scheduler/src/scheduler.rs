@@ -3,24 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::Node;
+use api::core::v1::{Node, Pod};
 use api::features::Features;
 use base::Tasks;
 use base::clock;
-use client::{Client, Delta, Informers, Recorder};
+use client::known::KnownPod;
+use client::{Client, Common, Delta, Informers, Recorder};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::config::Options;
 use crate::extender::Extender;
-use crate::known::KnownPod;
 use crate::outcome::{self, Outcomes};
 use crate::placer::{Next, Outcome, Placer, Rules};
 use crate::profile::Profile;
 use crate::server::{self, Metrics};
 use crate::state::PodInfo;
 use crate::state::queue::QueuedPod;
-use crate::{follow, known, prebind};
+use crate::{follow, prebind};
 
 /// How many bindings and reports may be on their way at once.
 const MAX_WRITES: usize = 64;
@@ -40,6 +40,7 @@ pub struct Scheduler {
     shared: Arc<Shared>,
     options: Options,
     features: Features,
+    common: Option<Common>,
 }
 
 pub(crate) struct Shared {
@@ -79,7 +80,12 @@ impl Scheduler {
             metrics: Metrics::default(),
             changes: watch::Sender::new(0),
         };
-        Ok(Self { shared: Arc::new(shared), options, features })
+        Ok(Self { shared: Arc::new(shared), options, features, common: None })
+    }
+
+    /// Reads pods and nodes where others of this process do.
+    pub fn with_common(self, common: Option<Common>) -> Self {
+        Self { common, ..self }
     }
 
     /// Starts the informers, the loop and the health server; returns once the caches are filled. The caller holds the lease where there is one.
@@ -92,7 +98,12 @@ impl Scheduler {
             extender.client().await?;
         }
         let informers = Informers::new(self.shared.client.clone(), tasks.clone());
-        known::register(&informers, !self.shared.extenders.is_empty());
+        if !self.shared.extenders.is_empty() {
+            // They are sent whole pods.
+            informers.derived::<Pod, KnownPod>(KnownPod::with_whole);
+        } else if let Some(common) = &self.common {
+            common.lend(&informers);
+        }
         let pods = informers.of::<KnownPod>();
         let nodes = informers.of::<Node>();
         // First, so that the first pods find their claims.

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::entry::{Entry, FieldNames};
+use super::packed::Models;
 use super::wakes::Wakes;
 use crate::table::Resource;
 use crate::transport::negotiate::{Media, Shape};
@@ -164,6 +165,7 @@ pub struct Collection {
     /// Revision of the last change. Beside the state, and written under its lock: every request asks for some.
     changed: AtomicI64,
     wakes: Wakes,
+    models: Models,
 }
 
 impl Collection {
@@ -175,12 +177,18 @@ impl Collection {
             state: RwLock::default(),
             changed: AtomicI64::new(0),
             wakes: Wakes::default(),
+            models: Models::default(),
         }
     }
 
     /// Indexes what the store holds under `key` (below the prefix).
     pub fn entry(&self, key: &str, revision: i64, value: Bytes) -> Result<Entry, kinds::DecodeError> {
         Entry::parse(key, revision, value, &*self.row, &self.field_names)
+    }
+
+    /// The same, of what it is going to keep.
+    pub fn kept_entry(&self, key: &str, revision: i64, value: Bytes) -> Result<Entry, kinds::DecodeError> {
+        Ok(self.entry(key, revision, value)?.packed(&self.models))
     }
 
     /// Replaces everything by what the store held at `revision`; running watches find their position gone.
@@ -198,7 +206,7 @@ impl Collection {
         state.floor = revision;
         self.changed.fetch_max(entries.iter().map(|e| e.revision).max().unwrap_or(0), Ordering::Release);
         state.broken = broken;
-        state.bytes = entries.iter().map(|entry| entry.value.len()).sum();
+        state.bytes = entries.iter().map(|entry| entry.size()).sum();
         state.entries = entries.into_iter().map(|entry| ByKey(Arc::new(entry))).collect();
         drop(state);
         self.wakes.reset();
@@ -301,6 +309,7 @@ impl Collection {
         state.trim(base::clock::monotonic());
         state.drop_frames(0);
         drop(state);
+        self.models.trim();
         self.wakes.catch_up();
     }
 }
@@ -319,7 +328,7 @@ impl State {
             Change::Put(entry) => {
                 let entry = Arc::new(entry);
                 let before = self.entries.replace(ByKey(entry.clone())).map(|e| e.0);
-                self.bytes += entry.value.len();
+                self.bytes += entry.size();
                 let kind = if before.is_some() { EventKind::Modified } else { EventKind::Added };
                 (kind, entry, before)
             }
@@ -329,7 +338,7 @@ impl State {
             }
             Change::Broken(one) => return self.broken.push(one),
         };
-        self.bytes -= before.as_ref().map_or(0, |before| before.value.len());
+        self.bytes -= before.as_ref().map_or(0, |before| before.size());
         self.log.push_back(Arc::new(Event { kind, entry, before, frames: Mutex::default(), at }));
     }
 

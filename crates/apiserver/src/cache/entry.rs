@@ -8,18 +8,19 @@ use codec::Cursor;
 use kinds::apply::Owners;
 use kinds::{DecodeError, Row};
 
+use super::packed::{Models, Packed};
 use super::texts::Texts;
 
 /// The fields of a resource that selectors may name, beside name and namespace.
 pub type FieldNames = Arc<[&'static str]>;
 
-/// The bytes are shared with the store. `resourceVersion`, which is not at rest, is spliced in when they are sent.
-#[derive(Debug)]
+/// `resourceVersion`, which is not at rest, is spliced in when they are sent.
+#[derive(Clone, Debug)]
 pub struct Entry {
     /// `ns/name` or `name`: the store's key below the collection's prefix.
     pub key: Box<str>,
     pub revision: i64,
-    pub value: Bytes,
+    value: Packed,
     /// Where metadata's object begins in `value`.
     metadata: u32,
     /// `None`: it is bare.
@@ -67,22 +68,21 @@ fn read_labels<'j>(from: &mut Cursor<'j>, labels: &mut Vec<Label<'j>>) -> Option
     Some(())
 }
 
+fn name_in(key: &str) -> &str {
+    key.rsplit_once('/').map_or(key, |(_, name)| name)
+}
+
 impl Entry {
     /// Just what sending the object needs: no labels nor fields to select by.
     pub fn bare(key: &str, revision: i64, value: Bytes) -> Result<Self, DecodeError> {
         let metadata = metadata(&value, true, Cursor::skip)?;
-        Ok(Self { key: key.into(), revision, value, metadata, names: None, texts: Texts::default() })
+        Ok(Self { key: key.into(), revision, value: value.into(), metadata, names: None, texts: Texts::default() })
     }
 
     /// The same, of what this server has just encoded: that need not be checked.
     pub fn written(key: &str, revision: i64, value: Bytes) -> Result<Self, DecodeError> {
         let metadata = metadata(&value, false, |_| Some(()))?;
-        Ok(Self { key: key.into(), revision, value, metadata, names: None, texts: Texts::default() })
-    }
-
-    /// The same without what selectors need.
-    pub fn to_bare(&self) -> Self {
-        Self { key: self.key.clone(), value: self.value.clone(), names: None, texts: Texts::default(), ..*self }
+        Ok(Self { key: key.into(), revision, value: value.into(), metadata, names: None, texts: Texts::default() })
     }
 
     /// Indexes an object's bytes. `names` are those of the row's selectable fields.
@@ -95,14 +95,35 @@ impl Entry {
         let fields = if names.is_empty() { Vec::new() } else { row.selectable_fields(&value)? };
         let texts = Texts::of(fields.iter().map(String::as_str).chain(labels.iter().flatten().map(Cow::as_ref)));
         drop(labels);
-        Ok(Self { key: key.into(), revision, value, metadata, names: Some(names.clone()), texts })
+        Ok(Self { key: key.into(), revision, value: value.into(), metadata, names: Some(names.clone()), texts })
+    }
+
+    /// Makes it small, to be kept for long.
+    pub fn packed(mut self, models: &Models) -> Self {
+        models.pack(name_in(&self.key), &mut self.value);
+        self
+    }
+
+    /// The same without what selectors need, for those who read its bytes more than once.
+    pub fn unpacked(&self) -> Self {
+        Self { key: self.key.clone(), value: self.value().into(), names: None, texts: Texts::default(), ..*self }
+    }
+
+    /// The bytes at rest.
+    pub fn value(&self) -> Bytes {
+        self.value.bytes()
+    }
+
+    /// How many bytes are at rest.
+    pub fn size(&self) -> usize {
+        self.value.len()
     }
 
     /// The list of who owns which fields.
     pub fn owners(&self) -> Option<Owners> {
         let mut owners = None;
         // It ends at the list.
-        Cursor::of(&self.value[self.metadata as usize..])?.fields(|from, name| {
+        Cursor::of(&self.value()[self.metadata as usize..])?.fields(|from, name| {
             if name != "managedFields" {
                 return from.skip();
             }
@@ -114,7 +135,7 @@ impl Entry {
 
     /// The same object at another revision: what a delete event carries.
     pub fn at(&self, revision: i64) -> Self {
-        Self { revision, names: self.names.clone(), texts: self.texts.clone(), ..self.to_bare() }
+        Self { revision, ..self.clone() }
     }
 
     fn field_names(&self) -> &[&'static str] {
@@ -145,7 +166,7 @@ impl Entry {
     }
 
     pub fn name(&self) -> &str {
-        self.key.rsplit_once('/').map_or(&self.key, |(_, name)| name)
+        name_in(&self.key)
     }
 
     /// For field selectors.
@@ -164,14 +185,15 @@ impl Entry {
 
     /// The object as clients see it.
     pub fn write_json(&self, out: &mut Vec<u8>) {
-        let (before, rest) = self.value.split_at(self.metadata as usize);
+        let value = self.value();
+        let (before, rest) = value.split_at(self.metadata as usize);
         out.extend_from_slice(before);
         self.write_with_version(rest, out);
     }
 
     /// `{"resourceVersion":"5",...}`.
     pub fn write_metadata(&self, out: &mut Vec<u8>) {
-        let rest = &self.value[self.metadata as usize..];
+        let rest = &self.value()[self.metadata as usize..];
         let end = Cursor::of(rest).and_then(|mut from| from.skip().map(|()| from.place()));
         self.write_with_version(end.map_or(b"{}", |end| &rest[..end]), out);
     }
@@ -235,7 +257,7 @@ mod tests {
         assert_eq!(entry.labels().collect::<Vec<_>>(), [("a", "1"), ("b", ""), ("c", "3")]);
         assert_eq!(["a", "b", "c", "t", ""].map(|key| entry.label(key)), [Some("1"), Some(""), Some("3"), None, None]);
         assert_eq!((entry.field("type"), entry.owners().unwrap().as_str()), (Some("t"), r#"[{"manager":"m"}]"#));
-        assert_eq!((entry.to_bare().field("type"), entry.to_bare().label("a")), (None, None));
+        assert_eq!((entry.unpacked().field("type"), entry.unpacked().label("a")), (None, None));
     }
 
     #[test]

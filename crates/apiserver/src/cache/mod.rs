@@ -3,6 +3,7 @@
 mod collection;
 mod entry;
 mod objects;
+mod packed;
 mod source;
 mod texts;
 mod wakes;
@@ -213,7 +214,7 @@ fn change(collection: &Collection, key: &str, event: &StoreEvent) -> Change {
 }
 
 fn read(collection: &Collection, kv: &KeyValue, key: &str) -> Result<Entry, Broken> {
-    collection.entry(key, kv.mod_revision, kv.value.clone()).map_err(|error| {
+    collection.kept_entry(key, kv.mod_revision, kv.value.clone()).map_err(|error| {
         let cause = format!("the object {}: {error}", String::from_utf8_lossy(&kv.key));
         tracing::error!(cause, "an object in the store cannot be read: lists of its resource fail");
         Broken { key: key.into(), cause }

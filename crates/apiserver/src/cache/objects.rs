@@ -31,7 +31,7 @@ impl Remembered {
         if self.bytes > REMEMBERED {
             *self = Self::default();
         }
-        self.bytes += entry.value.len();
+        self.bytes += entry.size();
         self.objects.insert(entry.key.clone(), (entry.revision, object));
     }
 }

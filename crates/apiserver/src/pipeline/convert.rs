@@ -63,7 +63,7 @@ pub fn is_stale(resource: &Resource, stored: &[u8]) -> bool {
 /// Stored objects in the version of the resource, where a webhook makes it; all at once. Others are converted when they are sent.
 pub async fn ready(callouts: &Callouts, resource: &Resource, mut entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, StatusError> {
     let Some(converter) = &resource.converter else { return Ok(entries) };
-    let others: Vec<usize> = (0..entries.len()).filter(|index| !has_version(&entries[*index].value, &resource.api_version)).collect();
+    let others: Vec<usize> = (0..entries.len()).filter(|index| !has_version(&entries[*index].value(), &resource.api_version)).collect();
     let objects = others.iter().map(|index| serde_json::from_slice(&entries[*index].json()));
     let objects: Vec<Value> = objects.collect::<Result<_, _>>().map_err(StatusError::internal)?;
     let converted = converter.convert(callouts, &resource.api_version, objects).await?;

@@ -52,7 +52,7 @@ pub async fn stored(call: &Call, name: &str) -> Result<Option<Entry>, StatusErro
         let found = call.source()?.storage.range(request.clone()).await.map_err(|e| store_error(&e))?;
         let Some(kv) = found.kvs.into_iter().next() else { return Ok(None) };
         if let Some(known) = known.as_ref().filter(|known| known.revision == kv.mod_revision) {
-            return Ok(Some(known.to_bare()));
+            return Ok(Some(known.unpacked()));
         }
         if !std::mem::take(&mut request.keys_only) {
             break kv;
@@ -69,7 +69,7 @@ pub fn guessed(call: &Call, name: &str) -> Result<Option<Entry>, StatusError> {
     if !call.source()?.has_own_writes(key.as_bytes()) {
         return Ok(None);
     }
-    Ok(collection.get(&key[collection.prefix.len()..]).map(|known| known.to_bare()))
+    Ok(collection.get(&key[collection.prefix.len()..]).map(|known| known.unpacked()))
 }
 
 /// Sends an object in the asked view.

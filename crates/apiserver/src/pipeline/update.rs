@@ -37,13 +37,14 @@ pub struct Current {
 impl Current {
     async fn of(call: &Call, stored: Entry) -> Result<Self, StatusError> {
         let (row, mut json) = (&call.resource.row, OnceLock::new());
-        let is_stale = convert::is_stale(&call.resource, &stored.value);
-        let (entry, mut object, owners) = if !call.resource.is_converted() && kinds::written::is_as_go(&stored.value) {
-            let (object, owners) = (row.decode_unowned(&stored.value).map_err(StatusError::internal)?, stored.owners());
+        let bytes = stored.value();
+        let is_stale = convert::is_stale(&call.resource, &bytes);
+        let (entry, mut object, owners) = if !call.resource.is_converted() && kinds::written::is_as_go(&bytes) {
+            let (object, owners) = (row.decode_unowned(&bytes).map_err(StatusError::internal)?, stored.owners());
             (stored, object, owners)
         } else {
             let entry = convert::ready_one(&call.core.callouts, &call.resource, stored).await?;
-            let value = serde_json::from_slice(&entry.value).map_err(StatusError::internal)?;
+            let value = serde_json::from_slice(&entry.value()).map_err(StatusError::internal)?;
             let mut value = convert::from_stored(&call.resource, value);
             // What an older version of us stored is compared in the form of today, or an update of something else seems to change it.
             kinds::omit::empties(&mut value, row.schema());
@@ -179,7 +180,7 @@ async fn swap(call: &Call, current: Current, mut wanted: Box<dyn Object>, owners
         changes_nothing = !call.source()?.storage.is_stale(&call.key(&name)).await.map_err(|error| store_error(&error))?;
     }
     let bytes = if is_same && !current.is_stale {
-        current.entry.value.clone()
+        current.entry.value()
     } else {
         write::encode(call, wanted.object(), if is_same { old.owners() } else { wanted.owners() }).await?
     };

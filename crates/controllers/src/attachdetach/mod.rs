@@ -10,6 +10,7 @@ use std::time::Duration;
 use api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim};
 use api::storage::v1::{CSIDriver, VolumeAttachment};
 use api::volumes::{volume_name, volume_spec};
+use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, Recorder, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use crate::common::{pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 use crate::tainteviction::{BY_NODE, by_node};
 use plan::{Plan, Wanted, volume_of};
 
@@ -213,7 +213,7 @@ impl Controller for AttachDetach {
         let on = queue.clone();
         self.pods.on_change(move |delta| {
             let pod = delta.object();
-            if let Some(node) = pods::node_name(pod).filter(|_| pod.claims().next().is_some()) {
+            if let Some(node) = pod.node_name().filter(|_| pod.claims().next().is_some()) {
                 on.add(node.to_owned());
             }
         });
@@ -231,7 +231,7 @@ impl Controller for AttachDetach {
         });
         // A cache may hear of a pod before it hears of what its claim was bound to.
         let users = |pods: &Informer<KnownPod>, queue: &WorkQueue<String>, claim: String| {
-            pods.by_index(BY_CLAIM, &claim).iter().filter_map(|pod| pods::node_name(pod)).for_each(|node| queue.add(node.to_owned()));
+            pods.by_index(BY_CLAIM, &claim).iter().filter_map(|pod| pod.node_name()).for_each(|node| queue.add(node.to_owned()));
         };
         let (on, pods) = (queue.clone(), self.pods.clone());
         self.claims.on_change(move |delta| {

@@ -6,8 +6,7 @@ use api::core::v1::{AttachedVolume, Node, PersistentVolume};
 use api::meta::v1::ObjectMeta;
 use api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
 use api::volumes::volume_spec;
-
-use crate::known::KnownPod;
+use client::known::KnownPod;
 
 /// A volume that pods of the node need.
 #[derive(Clone, Debug)]

@@ -160,7 +160,7 @@ pub async fn truncate(
 }
 
 /// What the pods say that they were made from.
-pub fn of_pods<'a>(pods: impl IntoIterator<Item = &'a Arc<crate::known::KnownPod>>) -> HashSet<&'a str> {
+pub fn of_pods<'a>(pods: impl IntoIterator<Item = &'a Arc<client::known::KnownPod>>) -> HashSet<&'a str> {
     pods.into_iter().filter_map(|pod| pod.metadata.labels.as_ref()?.get(REVISION_HASH).map(String::as_str)).collect()
 }
 

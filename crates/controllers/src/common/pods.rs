@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use api::core::v1::PodCondition;
 use api::meta::v1::Time;
+use client::known::KnownPod;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-
-use crate::known::KnownPod;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The condition of a pod that goes through no fault of its own (KEP-3329).
@@ -17,10 +16,6 @@ pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 
 pub fn phase(pod: &KnownPod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
-}
-
-pub fn node_name(pod: &KnownPod) -> Option<&str> {
-    pod.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())
 }
 
 pub fn condition<'a>(pod: &'a KnownPod, kind: &str) -> Option<&'a PodCondition> {
@@ -92,7 +87,7 @@ fn compare_for_deletion(left: &KnownPod, right: &KnownPod, rank: &impl Fn(&Known
         "Unknown" => 1,
         _ => 2,
     };
-    let first = |pod: &KnownPod| (node_name(pod).is_some(), phase_order(pod), is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
+    let first = |pod: &KnownPod| (pod.node_name().is_some(), phase_order(pod), is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
     first(left).cmp(&first(right)).then_with(|| {
         let by_ready = match (is_ready(left) && is_ready(right), ready_since(left), ready_since(right)) {
             (true, left_since, right_since) if left_since != right_since => by_age(left, right, left_since, right_since, now),
@@ -155,7 +150,7 @@ mod tests {
         let now = Timestamp::from_second(1_000_000).expect("in range");
         let check = |first: Given, second: Given| {
             let mut pods = vec![pod(&second), pod(&first)];
-            sort_for_deletion(&mut pods, |pod| usize::from(node_name(pod) == Some("full")), now);
+            sort_for_deletion(&mut pods, |pod| usize::from(pod.node_name() == Some("full")), now);
             assert_eq!(pods[0].metadata.name.as_deref(), Some(first.0), "{} before {}", first.0, second.0);
         };
         check(Given("unassigned", None, "Running", Some(9), 0, 9, 9), Given("assigned", Some("n"), "Pending", None, 0, 9, 0));

@@ -3,9 +3,9 @@
 use api::IntOrString;
 use api::core::v1::{ObjectReference, Service, ServicePort};
 use api::selector::Selector;
+use client::known::KnownPod;
 
 use super::pods;
-use crate::known::KnownPod;
 
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
 

@@ -1,8 +1,7 @@
 //! Taints of nodes and tolerations of pods. Pure.
 
 use api::core::v1::{Node, Taint, Toleration};
-
-use crate::known::KnownPod;
+use client::known::KnownPod;
 
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";

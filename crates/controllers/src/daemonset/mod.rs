@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
 use api::core::v1::{Node, Pod};
 use api::selector::Selector;
+use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use parking_lot::Mutex;
@@ -22,7 +23,6 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, history, pods, status, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "daemon-set-controller";

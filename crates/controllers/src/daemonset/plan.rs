@@ -6,11 +6,11 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{DaemonSet, DaemonSetStatus};
 use api::core::v1::Node;
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use super::pod::{belongs, has_hash, target_node};
 use crate::common::pods;
-use crate::known::KnownPod;
 
 pub struct Snapshot {
     pub set: Arc<DaemonSet>,
@@ -36,9 +36,9 @@ fn by_node(snapshot: &Snapshot) -> ByNode<'_> {
     for pod in &snapshot.pods {
         nodes.entry(target_node(pod).unwrap_or_default()).or_default().push(pod);
     }
-    nodes.values_mut().for_each(|pods| {
-        pods.sort_by_key(|pod| (pods::node_name(pod).is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0)))
-    });
+    nodes
+        .values_mut()
+        .for_each(|pods| pods.sort_by_key(|pod| (pod.node_name().is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0))));
     nodes
 }
 
@@ -64,7 +64,7 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
     }
     // Pods that wait for nodes that are gone would wait for ever.
     let exists = |name: &str| snapshot.nodes.iter().any(|node| node.metadata.name.as_deref() == Some(name));
-    let lost = snapshot.pods.iter().filter(|pod| pods::node_name(pod).is_none() && !pods::is_terminating(pod));
+    let lost = snapshot.pods.iter().filter(|pod| pod.node_name().is_none() && !pods::is_terminating(pod));
     plan.delete.extend(lost.filter(|pod| !target_node(pod).is_some_and(exists)).cloned());
     if plan.create.is_empty() && is_rolling(&snapshot.set) {
         roll(snapshot, &by_node, now, &mut plan);

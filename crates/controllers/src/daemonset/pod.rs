@@ -3,10 +3,10 @@
 
 use api::apps::v1::{ControllerRevision, DaemonSet};
 use api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodTemplateSpec, Toleration};
+use client::known::KnownPod;
 
 use crate::common::history::REVISION_HASH;
-use crate::common::{placement, pods, taints, template};
-use crate::known::KnownPod;
+use crate::common::{placement, taints, template};
 
 const NODE_NAME_FIELD: &str = "metadata.name";
 
@@ -65,7 +65,7 @@ pub fn belongs(set: &DaemonSet, node: &Node) -> (bool, bool) {
 
 /// The node that a pod is on, or waits to be bound to.
 pub fn target_node(pod: &KnownPod) -> Option<&str> {
-    if let Some(name) = pods::node_name(pod) {
+    if let Some(name) = pod.node_name() {
         return Some(name);
     }
     let affinity = pod.spec.as_ref()?.affinity.as_ref()?.node_affinity.as_ref()?;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use api::selector::Selector;
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 
@@ -20,7 +21,6 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{pods, status, template};
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result, is_namespace_terminating, text};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "deployment-controller";

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use self::plan::{NO_EXECUTE, Tainted};
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 use crate::tainteviction::disrupt;
 
 pub use plan::results;

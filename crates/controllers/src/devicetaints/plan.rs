@@ -7,9 +7,8 @@ use std::time::Duration;
 use api::devices::{is_selected, taints, tolerates};
 use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
+use client::known::KnownPod;
 use jiff::Timestamp;
-
-use crate::known::KnownPod;
 
 pub const NO_EXECUTE: &str = "NoExecute";
 pub const IN_PROGRESS: &str = "EvictionInProgress";

@@ -14,6 +14,7 @@ use api::core::v1::ReplicationController;
 use api::meta::v1::{OwnerReference, Time};
 use api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use api::selector::Selector;
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{Patch, PatchParams};
 use kube::core::DynamicObject;
@@ -23,7 +24,6 @@ use self::plan::Snapshot;
 use crate::common::{discovery, pods, status};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "disruption-controller";

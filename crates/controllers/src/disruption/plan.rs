@@ -7,10 +7,10 @@ use std::time::Duration;
 use api::IntOrString;
 use api::meta::v1::{Condition, OwnerReference, Time};
 use api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use crate::common::pods;
-use crate::known::KnownPod;
 
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 

@@ -3,6 +3,7 @@
 mod plan;
 
 use api::core::v1::{Endpoints, Service};
+use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 
@@ -10,7 +11,6 @@ use crate::common::services;
 use crate::context::Context;
 use crate::endpointslice::watch_pods;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 
 const SERVICE_ACCOUNT: &str = "endpoint-controller";
 

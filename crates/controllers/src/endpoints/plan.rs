@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service};
 use api::meta::v1::ObjectMeta;
+use client::known::KnownPod;
 
 use crate::common::{pods, services};
-use crate::known::KnownPod;
 
 pub const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
@@ -77,7 +77,7 @@ fn subsets(service: &Service, pods: &[Arc<KnownPod>]) -> Vec<EndpointSubset> {
         let address = EndpointAddress {
             ip,
             hostname: services::hostname(service, pod),
-            node_name: pods::node_name(pod).map(str::to_owned),
+            node_name: pod.node_name().map(str::to_owned),
             target_ref: Some(services::target_ref(pod)),
         };
         let ready = publish || pods::is_ready(pod);

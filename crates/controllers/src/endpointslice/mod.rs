@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use api::core::v1::{Node, Service};
 use api::discovery::v1::EndpointSlice;
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 
@@ -16,7 +17,6 @@ use self::plan::{MANAGED_BY, MANAGER, SERVICE_NAME, Snapshot};
 use crate::common::{pods, services};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "endpointslice-controller";
@@ -53,7 +53,7 @@ impl EndpointSliceController {
         let selector = services::selector(&service)?;
         let pods: Vec<_> =
             self.pods.list_in(&key.namespace).into_iter().filter(|pod| selector.matches_opt(pod.metadata.labels.as_ref())).collect();
-        let names = pods.iter().filter_map(|pod| pods::node_name(pod));
+        let names = pods.iter().filter_map(|pod| pod.node_name());
         let nodes: HashMap<String, Arc<Node>> = names.filter_map(|name| Some((name.to_owned(), self.nodes.get(None, name)?))).collect();
         let slices = self.slices.by_index(BY_SERVICE, &key.to_string());
         Some(Snapshot { service, pods, nodes, slices, max_per_slice: self.max_per_slice })
@@ -116,7 +116,7 @@ fn matters(old: &KnownPod, new: &KnownPod) -> bool {
     fn facts(pod: &KnownPod) -> impl PartialEq + '_ {
         let addresses = pod.status.as_ref().map(|status| (&status.pod_ip, &status.pod_ips));
         let states = (pods::is_ready(pod), pods::is_terminating(pod), pods::is_finished(pod));
-        (states, addresses, pods::node_name(pod), &pod.metadata.labels)
+        (states, addresses, pod.node_name(), &pod.metadata.labels)
     }
     facts(old) != facts(new)
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use api::core::v1::{Node, Service};
 use api::discovery::v1::{Endpoint, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone};
 use api::meta::v1::ObjectMeta;
+use client::known::KnownPod;
 
 use crate::common::{pods, services};
-use crate::known::KnownPod;
 
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";
@@ -160,7 +160,7 @@ fn endpoint(snapshot: &Snapshot, pod: &KnownPod, addresses: Vec<String>) -> Endp
     let serving = pods::is_ready(pod);
     let terminating = pods::is_terminating(pod);
     let ready = services::publishes_not_ready(&snapshot.service) || (serving && !terminating);
-    let node_name = pods::node_name(pod).map(str::to_owned);
+    let node_name = pod.node_name().map(str::to_owned);
     let node = node_name.as_ref().and_then(|name| snapshot.nodes.get(name));
     let zone = node.and_then(|node| node.metadata.labels.as_ref()?.get(ZONE).cloned());
     Endpoint {

@@ -2,13 +2,13 @@
 
 use api::core::v1::{PersistentVolumeClaim, Volume};
 use api::meta::v1::ObjectMeta;
+use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::PostParams;
 
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result, text};
-use crate::known::KnownPod;
 
 pub struct EphemeralVolumes {
     pods: Informer<KnownPod>,

@@ -2,10 +2,10 @@
 //!
 //! Small on purpose: of an object without owners, dependents and deletion finalizers only its uid is kept.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
+use hashbrown::{HashMap, HashSet};
 
 pub const FOREGROUND: &str = "foregroundDeletion";
 pub const ORPHAN: &str = "orphan";
@@ -16,10 +16,9 @@ pub struct Uid(u128);
 
 impl Uid {
     pub fn of(text: &str) -> Self {
-        let digits: String = text.chars().filter(|&letter| letter != '-').collect();
-        if digits.len() == 32
-            && let Ok(number) = u128::from_str_radix(&digits, 16)
-        {
+        let mut digits = text.chars().filter(|&letter| letter != '-');
+        let number = (0..32).try_fold(0, |number: u128, _| Some(number << 4 | u128::from(digits.next()?.to_digit(16)?)));
+        if let Some(number) = number.filter(|_| digits.next().is_none()) {
             return Self(number);
         }
         Self(text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, |hash: u128, byte| {
@@ -104,7 +103,7 @@ impl Graph {
     /// What was not listed is gone.
     pub fn end_list(&mut self, kind: &Arc<Kind>) -> Vec<Look> {
         let Some(listed) = self.listing.remove(kind) else { return Vec::new() };
-        let gone: Vec<Uid> = self.existing.get(kind).into_iter().flatten().filter(|uid| !listed.contains(uid)).copied().collect();
+        let gone: Vec<Uid> = self.existing.get(kind).into_iter().flatten().filter(|uid| !listed.contains(*uid)).copied().collect();
         gone.into_iter().flat_map(|uid| self.remove(kind, uid)).collect()
     }
 

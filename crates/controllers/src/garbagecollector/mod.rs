@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use base::Tasks;
-use client::{Api, Client, WorkQueue};
+use client::{Api, Client, Common, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
 use serde_json::json;
 
@@ -44,7 +44,8 @@ struct Owners {
 impl GarbageCollector {
     pub fn new(context: &Context) -> Self {
         let client = context.client("generic-garbage-collector");
-        Self { monitors: Arc::new(Monitors::new(client.clone())), client, tasks: context.tasks.clone() }
+        let cached = Common { pods: context.informer(), nodes: context.informer() };
+        Self { monitors: Arc::new(Monitors::new(client.clone(), cached)), client, tasks: context.tasks.clone() }
     }
 
     /// The collection of an object; cluster-scoped kinds ignore the namespace.

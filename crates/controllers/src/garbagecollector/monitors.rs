@@ -1,4 +1,4 @@
-//! A metadata watch per deletable resource, feeding the graph; follows what discovery says.
+//! A metadata watch per deletable resource, feeding the graph; follows what discovery says. Pods and nodes come from the caches of the other controllers.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::Tasks;
 use client::watch::{Step, follow};
-use client::{Client, Selection, WorkQueue};
+use client::{Client, Common, Informer, Object, Selection, WorkQueue};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch as channel};
 
@@ -20,6 +20,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Monitors {
     client: Client,
+    cached: Common,
     graph: Mutex<Graph>,
     queue: Mutex<WorkQueue<Look>>,
     running: Mutex<HashMap<Arc<Kind>, Monitor>>,
@@ -40,9 +41,10 @@ impl Drop for Monitor {
 }
 
 impl Monitors {
-    pub fn new(client: Client) -> Self {
+    pub fn new(client: Client, cached: Common) -> Self {
         Self {
             client,
+            cached,
             graph: Mutex::default(),
             queue: Mutex::default(),
             running: Mutex::default(),
@@ -51,8 +53,25 @@ impl Monitors {
         }
     }
 
-    pub fn set_queue(&self, queue: WorkQueue<Look>) {
+    /// Once, before `run`.
+    pub fn set_queue(self: &Arc<Self>, queue: WorkQueue<Look>) {
         *self.queue.lock() = queue;
+        self.read(&self.cached.nodes);
+        self.read(&self.cached.pods);
+    }
+
+    fn read<K: Object<DynamicType = ()>>(self: &Arc<Self>, cache: &Informer<K>) {
+        let (monitors, kind) = (Arc::downgrade(self), self.graph.lock().kind(&K::api_version(&()), &K::kind(&())));
+        cache.on_change(move |delta| {
+            let Some(monitors) = monitors.upgrade() else { return };
+            let looks = match (delta.old().map(|old| old.meta()), delta.current().map(|new| new.meta())) {
+                // Most changes are of the status.
+                (Some(old), Some(new)) if new.deletion_timestamp.is_none() && old.owner_references == new.owner_references => return,
+                (_, Some(new)) => monitors.graph.lock().apply(&kind, new),
+                (_, None) => monitors.graph.lock().remove(&kind, Uid::of(delta.object().meta().uid.as_deref().unwrap_or_default())),
+            };
+            monitors.look(looks);
+        });
     }
 
     pub fn queue(&self) -> WorkQueue<Look> {
@@ -114,6 +133,7 @@ impl Monitors {
     async fn first_sync(&self) {
         let pending: Vec<_> = self.running.lock().values().map(|monitor| monitor.listed.clone()).collect();
         let all = async {
+            tokio::join!(self.cached.pods.synced(), self.cached.nodes.synced());
             for mut listed in pending {
                 drop(listed.wait_for(|&listed| listed).await);
             }
@@ -189,5 +209,6 @@ impl Monitors {
 /// Events own nothing and are not owned, and they are many.
 fn is_monitored(resource: &Resource) -> bool {
     let is_event = resource.api.plural == "events" && matches!(resource.api.group.as_str(), "" | "events.k8s.io");
-    !is_event && resource.can("delete") && resource.can("list") && resource.can("watch")
+    let is_cached = resource.api.group.is_empty() && matches!(resource.api.plural.as_str(), "pods" | "nodes");
+    !is_event && !is_cached && resource.can("delete") && resource.can("list") && resource.can("watch")
 }

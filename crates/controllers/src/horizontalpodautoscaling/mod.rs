@@ -12,6 +12,7 @@ use std::sync::Arc;
 use api::autoscaling::v1::Scale;
 use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use api::selector::Selector;
+use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use codec::Codec;
 use futures::future::join_all;
@@ -24,7 +25,6 @@ use self::plan::{Course, Plan, Rescale, Snapshot};
 use crate::common::{discovery, status};
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result, text};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "horizontal-pod-autoscaler";

@@ -9,12 +9,12 @@ use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerCondi
 use api::meta::v1::Time;
 use api::selector::Selector;
 use client::EventType;
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use super::behavior::{Bounds, Memory, Words};
 use super::replicas::{Judge, Tolerances};
 use super::sources::{self, Answer};
-use crate::known::KnownPod;
 
 /// What the flags say.
 #[derive(Clone, Copy, Debug)]

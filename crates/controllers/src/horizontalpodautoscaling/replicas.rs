@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use api::Quantity;
 use api::core::v1::Container;
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use crate::common::pods;
-use crate::known::KnownPod;
 
 /// What a pod used in the span of time that ended then.
 #[derive(Clone, Copy, Debug, PartialEq)]

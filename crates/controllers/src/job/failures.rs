@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::batch::v1::{PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule};
+use client::known::{KnownContainer, KnownPod};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::common::pods;
-use crate::known::{KnownContainer, KnownPod};
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);

@@ -11,6 +11,7 @@ mod tracking;
 mod view;
 
 use api::core::v1::Pod;
+use client::known::KnownPod;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
@@ -34,7 +35,6 @@ use crate::common::children::{self, BY_CONTROLLER, by_controller};
 use crate::common::owners::{self, Claim};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 pub use self::view::{finished, is_finished};

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use api::batch::v1::JobCondition;
 use api::meta::v1::Time;
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use super::failures::{Backoff, Verdict, finished_at};
 use super::indexes::Indexes;
 use super::view::{View, all_index_failures, holding, index_of, number};
 use crate::common::pods;
-use crate::known::KnownPod;
 
 /// Pods created or deleted in one go (`MaxPodCreateDeletePerSync`).
 const BURST: usize = 500;

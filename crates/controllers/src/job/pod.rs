@@ -2,12 +2,12 @@
 
 use api::batch::v1::{Job, JobSpec};
 use api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod, PodSchedulingGroup};
+use client::known::KnownPod;
 
 use super::failures::{Verdict, judge};
 use super::plan::NewPod;
 use super::view::{INDEX, INDEX_FAILURES, INDEX_IGNORED, TRACKING, annotated};
 use crate::common::template;
-use crate::known::KnownPod;
 
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 /// What generated names leave for their beginning (staging/src/k8s.io/apiserver/pkg/storage/names).

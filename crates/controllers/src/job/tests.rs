@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::batch::v1::Job;
 use api::meta::v1::{ObjectMeta, Time};
+use client::known::KnownPod;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
@@ -12,7 +13,6 @@ use super::failures::{Backoff, Verdict, judge};
 use super::tracking::{Managed, track};
 use super::view::{INDEX_FAILURES, View, has_finalizer, index_of};
 use super::{plan, pod};
-use crate::known::KnownPod;
 
 struct Cluster {
     job: Job,

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use api::batch::v1::{JobCondition, JobStatus};
 use api::meta::v1::Time;
 use client::EventType;
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use super::failures::Verdict;
 use super::plan::{Plan, condition};
 use super::view::{View, contains_uid, has_finalizer, index_of, number, uncounted};
 use crate::common::pods;
-use crate::known::KnownPod;
 
 /// Pods noted in one go, so that the status stays small (`MaxUncountedPods`).
 const MAX_NOTED: usize = 500;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
+use client::known::KnownPod;
 
 use super::failures::{self, Backoff, Verdict};
 use super::indexes::Indexes;
 use crate::common::pods;
-use crate::known::KnownPod;
 
 /// On pods that are not counted yet: they cannot go before their job's status knows of them.
 pub const TRACKING: &str = "batch.kubernetes.io/job-tracking";

@@ -5,6 +5,7 @@ mod plan;
 use std::time::Duration;
 
 use api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
+use client::known::KnownPod;
 use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use kube::api::{DeleteParams, ListParams, PostParams};
 
@@ -12,7 +13,6 @@ use self::plan::Round;
 use crate::common::discovery::{self, Resource};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
-use crate::known::KnownPod;
 
 const FINALIZER: &str = "kubernetes";
 

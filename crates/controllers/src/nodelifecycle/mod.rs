@@ -10,6 +10,7 @@ use std::time::Duration;
 use api::coordination::v1::Lease;
 use api::core::v1::{Node, NodeStatus};
 use api::meta::v1::Time;
+use client::known::KnownPod;
 use client::limit::TokenBucket;
 use client::{Api, Client, EventType, Informer, Recorder, WorkQueue};
 use kube::api::{Patch, PatchParams};
@@ -23,7 +24,6 @@ use crate::common::pods;
 use crate::common::taints::{NOT_READY, UNREACHABLE};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 use crate::tainteviction::{BY_NODE, by_node};
 
 const SERVICE_ACCOUNT: &str = "node-controller";

@@ -10,13 +10,12 @@ use std::sync::Arc;
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::storage::v1::StorageClass;
 use api::volumes::{self, volume_name, volume_spec};
+use client::known::KnownPod;
 use client::{Api, Client, Delta, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::PostParams;
 
-use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
-use crate::known::KnownPod;
 pub use expand::Expander;
 use plan::{Plan, Snapshot, Write};
 pub use protection::{ClaimProtection, ClassProtection, GroupProtection, VolumeProtection};
@@ -45,7 +44,7 @@ impl PersistentVolumeBinder {
     }
 
     fn plan_claim(&self, claim: &PersistentVolumeClaim, key: &ObjectKey) -> Plan {
-        let uses = |pod: &&Arc<KnownPod>| pods::node_name(pod).is_none() && pod.claims().any(|(name, _)| name == key.name);
+        let uses = |pod: &&Arc<KnownPod>| pod.node_name().is_none() && pod.claims().any(|(name, _)| name == key.name);
         let mut waiting_pods: Vec<String> =
             self.pods.list_in(&key.namespace).iter().filter(uses).filter_map(|pod| pod.metadata.name.clone()).collect();
         waiting_pods.sort();

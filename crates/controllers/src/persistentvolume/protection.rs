@@ -7,13 +7,13 @@ use api::meta::v1::ObjectMeta;
 use api::scheduling::v1alpha2::PodGroup;
 use api::storage::v1::VolumeAttributesClass;
 use api::volumes::volume_phase;
+use client::known::KnownPod;
 use client::{Api, Client, Delta, Informer, ObjectKey, WorkQueue};
 use kube::api::{ListParams, PostParams};
 
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 
 const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
@@ -58,7 +58,7 @@ impl ClaimProtection {
 
     /// A pod without a node does not count: the kubelet starts none whose claim is being deleted.
     async fn is_used(&self, key: &ObjectKey) -> Result<bool> {
-        let uses = |pod: &KnownPod| pods::node_name(pod).is_some() && pod.claims().any(|(name, _)| name == key.name);
+        let uses = |pod: &KnownPod| pod.node_name().is_some() && pod.claims().any(|(name, _)| name == key.name);
         if self.pods.list_in(&key.namespace).iter().any(|pod| uses(pod)) {
             return Ok(true);
         }

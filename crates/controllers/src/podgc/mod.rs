@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::Node;
+use client::known::KnownPod;
 use client::{Api, Client, Informer, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use parking_lot::Mutex;
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 
 const INTERVAL: Duration = Duration::from_secs(20);
 /// How long a node must be missing before its pods go.
@@ -47,7 +47,7 @@ fn plan(all: &[Arc<KnownPod>], nodes: &HashMap<String, Arc<Node>>, threshold: us
         plan.delete.extend(finished.into_iter().cloned());
     }
     for pod in all {
-        match pods::node_name(pod) {
+        match pod.node_name() {
             None if pods::is_terminating(pod) => plan.delete.push(pod.clone()),
             None => {}
             Some(name) => match nodes.get(name) {
@@ -143,7 +143,7 @@ impl Controller for PodGc {
         for pod in &plan.delete {
             self.delete(pod, None).await?;
         }
-        for orphan in pods.iter().filter(|pod| pods::node_name(pod).is_some_and(|name| gone.contains(name))) {
+        for orphan in pods.iter().filter(|pod| pod.node_name().is_some_and(|name| gone.contains(name))) {
             self.delete(orphan, Some(orphaned(orphan))).await?;
         }
         Ok(Next::After(INTERVAL))

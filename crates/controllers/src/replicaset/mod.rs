@@ -10,6 +10,7 @@ use std::sync::Arc;
 use api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use api::core::v1::{Pod, PodTemplateSpec};
 use api::selector::Selector;
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::core::NamespaceResourceScope;
@@ -20,7 +21,6 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, pods, status, template};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 /// A kind that is a ReplicaSet in all but name. As upstream, one controller serves both.

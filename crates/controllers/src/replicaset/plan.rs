@@ -7,11 +7,11 @@ use std::time::Duration;
 use api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 use api::meta::v1::Time;
 use api::selector::Selector;
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use crate::common::owners::{Claim, claim};
 use crate::common::pods;
-use crate::known::KnownPod;
 
 /// Pods created or deleted in one go.
 pub const BURST: usize = 500;
@@ -86,8 +86,8 @@ fn surplus(active: &[Arc<KnownPod>], wanted: usize, related: &[Arc<KnownPod>], n
         return pods;
     }
     let mut on_node: HashMap<&str, usize> = HashMap::new();
-    related.iter().filter_map(|pod| pods::node_name(pod)).for_each(|node| *on_node.entry(node).or_default() += 1);
-    let rank = |pod: &KnownPod| pods::node_name(pod).and_then(|node| on_node.get(node)).copied().unwrap_or(0);
+    related.iter().filter_map(|pod| pod.node_name()).for_each(|node| *on_node.entry(node).or_default() += 1);
+    let rank = |pod: &KnownPod| pod.node_name().and_then(|node| on_node.get(node)).copied().unwrap_or(0);
     pods::sort_for_deletion(&mut pods, rank, now);
     pods.truncate(count);
     pods
@@ -98,15 +98,21 @@ pub fn status(set: &ReplicaSet, plan: &Plan, failure: Option<&str>, now: Timesta
     let min_ready = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
     let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref()).and_then(|template| template.metadata.as_ref());
     let template_labels = template.and_then(|meta| meta.labels.as_ref()).map(Selector::from_map).unwrap_or_else(Selector::everything);
-    let count = |test: &dyn Fn(&KnownPod) -> bool| Some(number(plan.active.iter().filter(|pod| test(pod)).count()));
+    // In one pass: of a large set it is fetching the pods from memory that takes the time.
+    let (mut labelled, mut ready, mut available) = (0, 0, 0);
+    for pod in &plan.active {
+        labelled += usize::from(template_labels.matches_opt(pod.metadata.labels.as_ref()));
+        ready += usize::from(pods::is_ready(pod));
+        available += usize::from(pods::is_available(pod, min_ready, now));
+    }
 
     let old = set.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let surplus = i64::try_from(plan.active.len()).unwrap_or(i64::MAX) - i64::from(wanted_replicas(set));
     ReplicaSetStatus {
         replicas: number(plan.active.len()),
-        fully_labeled_replicas: count(&|pod| template_labels.matches_opt(pod.metadata.labels.as_ref())),
-        ready_replicas: count(&pods::is_ready),
-        available_replicas: count(&|pod| pods::is_available(pod, min_ready, now)),
+        fully_labeled_replicas: Some(number(labelled)),
+        ready_replicas: Some(number(ready)),
+        available_replicas: Some(number(available)),
         terminating_replicas: Some(number(plan.terminating)),
         observed_generation: set.metadata.generation,
         conditions: conditions(old, failure, surplus, now),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
 use api::scheduling::v1alpha2::PodGroup;
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::json;
@@ -13,7 +14,6 @@ use serde_json::json;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
-use crate::known::KnownPod;
 use plan::{Free, claims_of, made_for};
 
 const SERVICE_ACCOUNT: &str = "resource-claim-controller";

@@ -5,8 +5,7 @@ use api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceC
 use api::scheduling::v1alpha2::PodGroup;
 use api::volumes::{annotate, annotation};
 use client::Object;
-
-use crate::known::KnownPod;
+use client::known::KnownPod;
 
 const POD_CLAIM: &str = "resource.kubernetes.io/pod-claim-name";
 /// Keeps a claim while it has devices; whoever allocated them set it.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use api::core::v1::ResourceQuota;
 use api::quota::Usage;
 use base::Tasks;
+use client::known::KnownPod;
 use client::watch::{Step, follow};
 use client::{Api, Client, Delta, Informer, ObjectKey, Selection, WorkQueue};
 use parking_lot::Mutex;
@@ -21,7 +22,6 @@ use crate::common::discovery::{self, Metadata, Resource};
 use crate::common::{pods, status};
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
-use crate::known::KnownPod;
 use crate::written::{LOOK_AGAIN, Written};
 
 /// After a correction: what was charged but not yet stored while the objects were counted is there by then.

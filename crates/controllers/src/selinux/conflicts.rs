@@ -1,8 +1,7 @@
 //! What a pod wants of a volume's SELinux label, and what two pods cannot both have. Pure.
 
 use api::core::v1::{Container, SELinuxOptions};
-
-use crate::known::KnownPod;
+use client::known::KnownPod;
 
 /// How a pod uses a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]

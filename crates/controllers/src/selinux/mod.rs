@@ -8,13 +8,13 @@ use std::sync::Arc;
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim, Volume};
 use api::storage::v1::CSIDriver;
 use api::volumes::{volume_name, volume_spec};
+use client::known::KnownPod;
 use client::{EventType, Informer, ObjectKey, Recorder, WorkQueue};
 
 use self::conflicts::{Conflict, Use, between, use_of};
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
-use crate::known::KnownPod;
 
 const SERVICE_ACCOUNT: &str = "selinux-warning-controller";
 

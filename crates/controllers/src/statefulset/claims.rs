@@ -4,8 +4,7 @@
 use api::apps::v1::StatefulSet;
 use api::core::v1::PersistentVolumeClaim;
 use api::meta::v1::{ObjectMeta, OwnerReference};
-
-use crate::known::KnownPod;
+use client::known::KnownPod;
 
 pub fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
     set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()

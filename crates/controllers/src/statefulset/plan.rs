@@ -9,12 +9,12 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetStatus};
 use api::core::v1::{PersistentVolumeClaim, Pod};
+use client::known::KnownPod;
 use jiff::Timestamp;
 
 use super::claims;
 use super::pod::{self, Revision};
 use crate::common::pods;
-use crate::known::KnownPod;
 
 pub struct Snapshot {
     pub set: Arc<StatefulSet>,

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use api::apps::v1::StatefulSet;
 use api::core::v1::{PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume};
+use client::known::KnownPod;
 
 use super::claims;
 use crate::common::history::REVISION_HASH;
 use crate::common::template;
-use crate::known::KnownPod;
 
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 const POD_INDEX: &str = "apps.kubernetes.io/pod-index";

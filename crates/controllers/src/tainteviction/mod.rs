@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::core::v1::{Node, Taint, Toleration};
+use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -11,7 +12,6 @@ use serde_json::json;
 use crate::common::{pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::known::KnownPod;
 
 const SERVICE_ACCOUNT: &str = "node-controller";
 pub const BY_NODE: &str = "node";
@@ -53,7 +53,7 @@ fn plan(taints: &[&Taint], tolerations: &[Toleration], now: Timestamp) -> Plan {
 
 /// The values of `BY_NODE`.
 pub fn by_node(pod: &KnownPod) -> Vec<String> {
-    pods::node_name(pod).map(str::to_owned).into_iter().collect()
+    pod.node_name().map(str::to_owned).into_iter().collect()
 }
 
 impl TaintEviction {
@@ -105,7 +105,7 @@ impl Controller for TaintEviction {
         self.pods.on_change(move |delta| {
             let Some(pod) = delta.current() else { return };
             let tainted =
-                pods::node_name(pod).and_then(|name| nodes.get(None, name)).is_some_and(|node| taints::no_execute(&node).next().is_some());
+                pod.node_name().and_then(|name| nodes.get(None, name)).is_some_and(|node| taints::no_execute(&node).next().is_some());
             if tainted {
                 pods.add(client::key_of(&**pod));
             }
@@ -129,7 +129,7 @@ impl Controller for TaintEviction {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
         let Some(pod) = self.pods.get_key(key).filter(|pod| !pods::is_terminating(pod)) else { return Ok(Next::Done) };
-        let Some(node) = pods::node_name(&pod).and_then(|name| self.nodes.get(None, name)) else { return Ok(Next::Done) };
+        let Some(node) = pod.node_name().and_then(|name| self.nodes.get(None, name)) else { return Ok(Next::Done) };
         let taints: Vec<&Taint> = taints::no_execute(&node).collect();
         match plan(&taints, taints::tolerations(&pod), base::clock::now()) {
             Plan::Stay => Ok(Next::Done),

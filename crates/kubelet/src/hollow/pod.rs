@@ -12,7 +12,7 @@ use crate::pod::plan::{Known, Plan, plan};
 use crate::pod::resize::Resize;
 use crate::pod::restart::{INITIAL_BACKOFF, MAX_BACKOFF};
 use crate::pod::status::{NodeView, Verdict, generate};
-use crate::pod::{Slot, annotation, api_status, api_time, container_at, is_sidecar, is_terminal_phase, slots, spec, uid};
+use crate::pod::{Slot, annotation, api_status, api_time, container_at, container_in, is_sidecar, is_terminal_phase, slots, spec, uid};
 use crate::pod::{described, worker};
 use crate::probes::Results;
 use crate::runtime::labels::container_hash;
@@ -169,7 +169,7 @@ impl Machine<'_> {
     fn end_those_that_are_due(&mut self) {
         let (now, code) = (self.nanos(), annotation(self.pod, EXIT_CODE).and_then(|text| text.parse().ok()).unwrap_or(0));
         for slot in slots(self.pod) {
-            let Some((container, _)) = container_at(self.pod, slot) else { continue };
+            let Some(container) = container_in(self.pod, slot) else { continue };
             let Some((life, code)) = life(self.pod, &container, slot, code) else { continue };
             let running =
                 self.runtime.containers.iter_mut().find(|record| record.name == container.name).filter(|record| record.is_running());
@@ -192,7 +192,7 @@ impl Machine<'_> {
             next = [next, left].into_iter().flatten().min();
             left.is_none()
         };
-        for (container, _) in slots(self.pod).filter_map(|slot| container_at(self.pod, slot)) {
+        for container in slots(self.pod).filter_map(|slot| container_in(self.pod, slot)) {
             let Some(record) = self.runtime.container(&container.name).filter(|record| record.is_running()) else { continue };
             let delay =
                 |probe: &Option<api::core::v1::Probe>| probe.as_ref().map(|probe| i64::from(probe.initial_delay_seconds.unwrap_or(0)));
@@ -269,7 +269,7 @@ fn remembered(pod: &Pod) -> RuntimePod {
     let sandbox = SandboxRecord { id: uid(pod).into(), ready: true, created_ns: 0, attempt: 0, ips, host_network };
     let all = [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses];
     let statuses = || all.into_iter().flat_map(|list| list.iter().flatten());
-    let containers = slots(pod).filter_map(|slot| container_at(pod, slot)).flat_map(|(container, _)| {
+    let containers = slots(pod).filter_map(|slot| container_in(pod, slot)).flat_map(|container| {
         let status = statuses().find(|status| status.name == container.name);
         status.map(|status| records(&container, status)).unwrap_or_default()
     });

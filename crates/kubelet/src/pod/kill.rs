@@ -68,7 +68,7 @@ async fn pre_stop(context: &Context, pod: &Pod, field: Option<&str>, ip: &str, r
 pub async fn pod(context: &Context, pod: &Pod, runtime: &RuntimePod, grace: i64) -> Result<(), String> {
     let ip = runtime.sandboxes.first().and_then(|sandbox| sandbox.ips.first()).cloned().unwrap_or_default();
     let started = base::clock::monotonic();
-    let order: Vec<String> = slots(pod).filter_map(|slot| super::container_at(pod, slot)).map(|(container, _)| container.name).collect();
+    let order: Vec<String> = slots(pod).filter_map(|slot| super::container_in(pod, slot)).map(|container| container.name.clone()).collect();
     let sidecars: Vec<&str> = init_containers(pod).iter().filter(|c| is_sidecar(c)).map(|c| c.name.as_str()).collect();
     let living = || runtime.containers.iter().filter(|record| record.state != crate::runtime::State::Exited);
     let main = living().filter(|record| !sidecars.contains(&record.name.as_str()));

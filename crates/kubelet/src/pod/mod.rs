@@ -25,6 +25,7 @@ pub mod status;
 pub mod user_namespace;
 pub mod worker;
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use api::core::v1::{Container, Pod, PodSpec, PodStatus};
@@ -118,12 +119,21 @@ pub enum Slot {
     Ephemeral(usize),
 }
 
+pub fn container_in(pod: &Pod, slot: Slot) -> Option<Cow<'_, Container>> {
+    match slot {
+        Slot::Init(i) => init_containers(pod).get(i).map(Cow::Borrowed),
+        Slot::Regular(i) => regular_containers(pod).get(i).map(Cow::Borrowed),
+        Slot::Ephemeral(i) => ephemeral_containers(pod).into_iter().nth(i).map(Cow::Owned),
+    }
+}
+
 /// The container of a slot and the spec field that events name.
 pub fn container_at(pod: &Pod, slot: Slot) -> Option<(Container, String)> {
-    let (container, field) = match slot {
-        Slot::Init(i) => (init_containers(pod).get(i)?.clone(), "initContainers"),
-        Slot::Regular(i) => (regular_containers(pod).get(i)?.clone(), "containers"),
-        Slot::Ephemeral(i) => (ephemeral_containers(pod).get(i)?.clone(), "ephemeralContainers"),
+    let container = container_in(pod, slot)?.into_owned();
+    let field = match slot {
+        Slot::Init(_) => "initContainers",
+        Slot::Regular(_) => "containers",
+        Slot::Ephemeral(_) => "ephemeralContainers",
     };
     let path = format!("spec.{field}{{{}}}", container.name);
     Some((container, path))

@@ -77,8 +77,14 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: i3
 /// pkg/kubelet/container/helpers.go): FNV-1a over how Go prints the bytes of a JSON object with name and image. What else a container is made from
 /// either cannot change or is changed in place.
 pub fn container_hash(container: &Container) -> u32 {
-    let numbers: Vec<String> = identity(container).bytes().map(|byte| byte.to_string()).collect();
-    fnv1a(format!("([]uint8)[{}]", numbers.join(" ")).as_bytes())
+    let mut printed = b"([]uint8)[".to_vec();
+    for byte in identity(container).bytes() {
+        printed.extend([100, 10, 1].into_iter().filter(|unit| byte >= *unit || *unit == 1).map(|unit| b'0' + byte / unit % 10));
+        printed.push(b' ');
+    }
+    printed.pop();
+    printed.push(b']');
+    fnv1a(&printed)
 }
 
 /// Whether a container with this hash was made from this definition, by whichever kubelet.

@@ -6,11 +6,11 @@ use api::core::v1::Node;
 use api::features::Features;
 use base::clock;
 use client::Delta;
+use client::known::KnownPod;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::config::ConfigFile;
-use crate::known::KnownPod;
 use crate::placer::Rules;
 
 struct Played {

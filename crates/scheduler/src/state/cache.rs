@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::core::v1::{Namespace, Node};
 use client::ObjectKey;
+use client::known::KnownPod;
 
 use super::budgets::Budgets;
 use super::counts::{CountId, Counts, PerNode};
@@ -20,7 +21,6 @@ use super::pod::{self, PodInfo};
 use super::selection::{Namespaces, Selection};
 use super::topology::{Topologies, Topology, TopologyId};
 use super::volumes::Volumes;
-use crate::known::KnownPod;
 use crate::looks::Looks;
 use crate::worth::{Worth, Worths};
 
@@ -189,7 +189,7 @@ impl Cache {
 
     /// What an event says of a pod that is bound. A pod that is over takes nothing.
     pub fn set_pod(&mut self, pod: &Arc<KnownPod>) {
-        let Some(node) = pod::node_name(pod) else { return };
+        let Some(node) = pod.node_name() else { return };
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         if pod::is_over(pod) {
             self.remove_pod(uid);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
+use client::known::KnownPod;
 use parking_lot::Mutex;
 
 use super::volumes::Known;
-use crate::known::KnownPod;
 
 #[derive(Default)]
 pub struct Devices {

@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::scheduling::v1alpha2::PodGroup;
+use client::known::KnownPod;
 use client::{Delta, ObjectKey};
-
-use crate::known::KnownPod;
 
 #[derive(Default)]
 pub struct Groups {

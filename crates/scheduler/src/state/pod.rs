@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use api::core::v1::Toleration;
 use client::ObjectKey;
+use client::known::KnownPod;
 
 use super::affinity::NodeAffinity;
 use super::pod_affinity::Between;
 use super::resources::{self, Resources};
 use super::spread::Spread;
-use crate::known::KnownPod;
 
 /// A host port that the pod wants on its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl PodInfo {
     }
 
     pub fn node_name(&self) -> Option<&str> {
-        node_name(&self.pod)
+        self.pod.node_name()
     }
 
     pub fn labels(&self) -> Option<&BTreeMap<String, String>> {
@@ -121,12 +121,54 @@ pub fn scheduler(pod: &KnownPod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(crate::config::DEFAULT_SCHEDULER_NAME)
 }
 
-/// The node the pod is bound to.
-pub fn node_name(pod: &KnownPod) -> Option<&str> {
-    pod.node_name.as_deref()
-}
-
 /// Succeeded or Failed: it takes nothing any more.
 pub fn is_over(pod: &KnownPod) -> bool {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).is_some_and(|phase| phase == "Succeeded" || phase == "Failed")
+}
+
+#[cfg(test)]
+mod tests {
+    use api::core::v1::Pod;
+    use client::known::KnownSpec;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(node: Option<&str>) -> Pod {
+        let container = json!({"name": "c", "image": "i", "args": ["a"], "env": [{"name": "A", "value": "b"}], "ports": [{"containerPort": 80, "hostPort": 80}],
+            "resources": {"requests": {"cpu": "100m"}, "limits": {"memory": "1Gi"}}, "volumeMounts": [{"name": "t", "mountPath": "/t"}]});
+        let init = json!({"name": "i", "restartPolicy": "Always", "resources": {"requests": {"cpu": "1"}}});
+        let term = json!({"labelSelector": {"matchLabels": {"a": "b"}}, "topologyKey": "zone"});
+        let mut pod = json!({"metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"a": "b"}}, "spec": {
+            "containers": [container], "initContainers": [init], "overhead": {"cpu": "10m"}, "priority": 5, "schedulerName": "s",
+            "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}, "tolerations": [{"operator": "Exists"}],
+            "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}}],
+            "volumes": [{"name": "t", "projected": {"sources": []}}, {"name": "v", "persistentVolumeClaim": {"claimName": "c"}},
+                {"name": "d", "gcePersistentDisk": {"pdName": "d"}}]},
+            "status": {"containerStatuses": [], "conditions": [{"type": "DisruptionTarget", "status": "True"}]}});
+        if let Some(node) = node {
+            pod["spec"]["nodeName"] = Value::from(node);
+        }
+        serde_json::from_value(pod).unwrap()
+    }
+
+    #[test]
+    fn what_counts_for_others_stays() {
+        let whole = pod(Some("x"));
+        let kept = KnownPod::from(&whole);
+        let spec = kept.spec.as_ref().unwrap();
+        assert_eq!((spec.volumes.as_ref().unwrap().len(), &spec.containers[0].env), (2, &None));
+        let all = KnownPod { spec: whole.spec.map(|spec| KnownSpec { alike: Arc::new(spec), ..KnownSpec::default() }), ..kept.clone() };
+        let [all, kept] = [all, kept].map(|pod| PodInfo { pod: Arc::default(), ..PodInfo::new(Arc::new(pod)) });
+        assert_eq!(format!("{kept:?}"), format!("{all:?}"));
+    }
+
+    #[test]
+    fn a_pod_is_known_again_when_it_gets_its_node() {
+        let known = |pod: &Pod| Arc::new(KnownPod::from(pod));
+        let (waiting, mut bound) = (PodInfo::new(known(&pod(None))), pod(Some("x")));
+        assert!(waiting.renewed(&known(&bound)).is_some());
+        bound.spec.as_mut().unwrap().priority = Some(6);
+        assert!(waiting.renewed(&known(&bound)).is_none());
+    }
 }

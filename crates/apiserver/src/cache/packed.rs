@@ -1,0 +1,146 @@
+//! The bytes of an object as their difference from those of a like one. Pods of one owner, nodes, leases and the versions of one object differ in a
+//! tenth of their text or less. Must not know what the bytes mean.
+
+use std::hash::{BuildHasher, Hasher};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use hashbrown::HashMap;
+use lz4_flex::block::{compress_into_with_dict, decompress_with_dict, get_maximum_output_size};
+use parking_lot::Mutex;
+
+/// Little is gained on smaller ones, and LZ4 looks back no further than twice the largest.
+const SIZES: RangeInclusive<usize> = 256..=32 << 10;
+/// A difference is kept if it is so many times smaller than the object.
+const GAIN: usize = 3;
+/// Objects whose lengths differ by more than this are hardly in the same state.
+const LENGTH_STEP: usize = 256;
+
+#[derive(Clone, Debug)]
+pub struct Packed {
+    model: Arc<Bytes>,
+    /// A block of LZ4 with the model as its dictionary. Empty: the bytes are the model's.
+    difference: Box<[u8]>,
+    length: usize,
+}
+
+impl From<Bytes> for Packed {
+    fn from(whole: Bytes) -> Self {
+        Self { length: whole.len(), model: Arc::new(whole), difference: Box::default() }
+    }
+}
+
+impl Packed {
+    pub fn len(&self) -> usize {
+        self.length
+    }
+
+    pub fn bytes(&self) -> Bytes {
+        if self.difference.is_empty() {
+            return Bytes::clone(&self.model);
+        }
+        decompress_with_dict(&self.difference, self.length, &self.model).expect("it was made here, from this model").into()
+    }
+}
+
+/// The models of one collection, by family and length. One lives as long as an object that is told by it.
+#[derive(Default)]
+pub struct Models(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    models: HashMap<u64, Weak<Bytes>>,
+    block: Vec<u8>,
+}
+
+impl Models {
+    /// An object that is like no other stays whole, and is the model for the next ones of its family.
+    pub fn pack(&self, name: &str, whole: &mut Packed) {
+        if !SIZES.contains(&whole.length) || !whole.difference.is_empty() {
+            return;
+        }
+        let Known { models, block } = &mut *self.0.lock();
+        let mut family = models.hasher().build_hasher();
+        // Names are made by numbering, or by a random end behind a dash.
+        let stem = name.rsplit_once('-').map_or(name, |(stem, _)| stem);
+        stem.bytes().filter(|letter| !letter.is_ascii_digit()).for_each(|letter| family.write_u8(letter));
+        family.write_usize(whole.length / LENGTH_STEP);
+        let place = models.entry(family.finish()).or_default();
+        if let Some(model) = place.upgrade() {
+            block.resize(block.len().max(get_maximum_output_size(whole.length)), 0);
+            let size = compress_into_with_dict(&whole.model, block, &model).ok();
+            if let Some(size) = size.filter(|size| size * GAIN <= whole.length) {
+                (whole.model, whole.difference) = (model, block[..size].into());
+                return;
+            }
+        }
+        *place = Arc::downgrade(&whole.model);
+    }
+
+    /// Forgets the families that have died out.
+    pub fn trim(&self) {
+        let mut known = self.0.lock();
+        known.models.retain(|_, model| model.strong_count() > 0);
+        known.models.shrink_to(16);
+        known.block = Vec::new();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn packed(models: &Models, name: &str, bytes: &[u8]) -> Packed {
+        let mut packed = Packed::from(Bytes::copy_from_slice(bytes));
+        models.pack(name, &mut packed);
+        assert_eq!((packed.len(), &packed.bytes()[..]), (bytes.len(), bytes));
+        packed
+    }
+
+    fn noise(random: &mut StdRng, length: usize) -> Vec<u8> {
+        (0..length).map(|_| random.random()).collect()
+    }
+
+    #[test]
+    fn like_objects_take_the_room_of_their_difference() {
+        let (models, mut text) = (Models::default(), noise(&mut StdRng::seed_from_u64(1), 4000));
+        let first = packed(&models, "web-5d8f7-abcde", &text);
+        text[2000..2010].fill(b'x');
+        let second = packed(&models, "web-5d8f7-vwxyz", &text);
+        assert!(Arc::ptr_eq(&first.model, &second.model) && second.difference.len() < 100, "{}", second.difference.len());
+        assert!(packed(&models, "db-0", &text).difference.is_empty());
+    }
+
+    #[test]
+    fn a_model_goes_with_the_last_one_that_needs_it() {
+        let (models, text) = (Models::default(), noise(&mut StdRng::seed_from_u64(2), 1000));
+        let (first, second) = (packed(&models, "node1", &text), packed(&models, "node2", &text));
+        drop(first);
+        models.trim();
+        assert_eq!((models.0.lock().models.len(), &second.bytes()[..]), (1, &text[..]));
+        drop(second);
+        models.trim();
+        assert!(models.0.lock().models.is_empty());
+    }
+
+    #[test]
+    fn whatever_is_packed_comes_back() {
+        let (models, mut random, mut kept) = (Models::default(), StdRng::seed_from_u64(3), Vec::new());
+        for length in [0, 1, 255, 256, 700, 5000, 32 << 10, (32 << 10) + 1] {
+            let mut text = noise(&mut random, length);
+            for _ in 0..50 {
+                let start = random.random_range(0..=text.len());
+                let end = text.len().min(start + random.random_range(0..40));
+                let more = random.random_range(0..40);
+                kept.push((packed(&models, "a-b", &text), text.clone()));
+                text.splice(start..end, noise(&mut random, more));
+            }
+        }
+        assert!(kept.iter().filter(|(packed, _)| !packed.difference.is_empty()).count() > 100);
+        assert!(kept.iter().all(|(packed, text)| packed.bytes() == *text));
+    }
+}
