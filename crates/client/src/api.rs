@@ -183,6 +183,11 @@ impl<K: Codec> Api<K> {
         self.collection.receipt(self.requests().create(params, object.encode())).await
     }
 
+    /// As `replace`, for many at a time.
+    pub async fn replace_briefly(&self, name: &str, params: &PostParams, object: &K) -> Result<Receipt> {
+        self.collection.receipt(self.requests().replace(name, params, object.encode())).await
+    }
+
     /// As `patch`, for many at a time.
     pub async fn patch_briefly<P: Serialize + Debug>(&self, name: &str, params: &PatchParams, patch: &Patch<P>) -> Result<Receipt> {
         self.collection.receipt(self.requests().patch(name, params, patch)).await

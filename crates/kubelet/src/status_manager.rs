@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::core::v1::{Pod, PodStatus};
+use api::core::v1::{ContainerStatus, Pod, PodStatus};
 use client::{Api, Client, Informer, WorkQueue};
 use codec::text::{comma, write_name, write_text};
 use codec::{Codec, Cursor};
@@ -122,7 +122,7 @@ impl StatusManager {
             _ => uid.to_owned(),
         };
         let base = current.as_ref().filter(|current| pod::uid(current) == target_uid);
-        let patch = status_patch(base.map(|pod| pod::api_status(pod)), &status, &target_uid);
+        let patch = status_patch(base.map(|pod| pod::api_status(pod)), &status, ("uid", &target_uid));
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         match api.patch_status_briefly(name, &PatchParams::default(), &Patch::Strategic(&patch)).await {
             Ok(_) => {}
@@ -164,15 +164,25 @@ pub fn same(shown: &PodStatus, wanted: &PodStatus) -> bool {
     shown.phase == wanted.phase
         && shown.reason == wanted.reason
         && shown.pod_ip == wanted.pod_ip
-        && shown.container_statuses == wanted.container_statuses
-        && shown.init_container_statuses == wanted.init_container_statuses
+        && containers(&shown.container_statuses).eq(containers(&wanted.container_statuses))
+        && containers(&shown.init_container_statuses).eq(containers(&wanted.init_container_statuses))
         && facts(shown) == facts(wanted)
 }
 
-/// A strategic merge patch that makes the API's status the wanted one, whatever it is now, but keeps conditions of other writers.
-pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, uid: &str) -> Box<RawValue> {
-    let mut out = String::from(r#"{"metadata":{"uid":"#);
-    write_text(&mut out, uid);
+/// As the API shows them: it writes a state also where there is none.
+fn containers(statuses: &Option<Vec<ContainerStatus>>) -> impl Iterator<Item = ContainerStatus> {
+    statuses.iter().flatten().cloned().map(|mut status| {
+        status.state.get_or_insert_default();
+        status.last_state.get_or_insert_default();
+        status
+    })
+}
+
+/// A strategic merge patch that makes the API's status the wanted one, whatever it is now, but keeps conditions of other writers. It is refused
+/// unless this field of the metadata has this value.
+pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, (field, value): (&str, &str)) -> Box<RawValue> {
+    let mut out = [r#"{"metadata":{""#, field, "\":"].concat();
+    write_text(&mut out, value);
     out.push_str(r#"},"status":{"conditions":["#);
     let own = || wanted.conditions.iter().flatten().filter(|condition| is_own(condition));
     own().for_each(|condition| comma(&mut out).push_str(&String::from_utf8_lossy(&condition.encode())));
@@ -227,7 +237,7 @@ mod tests {
         let wanted: PodStatus = serde_json::from_value(json!({"phase": "Running", "podIP": "2.2.2.2", "podIPs": [{"ip": "2.2.2.2"}],
             "conditions": [{"type": "Ready", "status": "True"}, {"type": "example.org/gate", "status": "True"}]}))
         .unwrap();
-        let patch: Value = serde_json::from_str(status_patch(Some(&base), &wanted, "u").get()).unwrap();
+        let patch: Value = serde_json::from_str(status_patch(Some(&base), &wanted, ("uid", "u")).get()).unwrap();
         assert_eq!(patch["metadata"]["uid"], "u");
         assert_eq!(patch["status"]["message"], Value::Null);
         assert!(patch["status"].as_object().unwrap().contains_key("message"));
@@ -247,5 +257,15 @@ mod tests {
             serde_json::from_value(json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]})).unwrap();
         assert!(same(&shown, &wanted));
         assert!(!same(&PodStatus::default(), &wanted));
+    }
+
+    #[test]
+    fn an_empty_state_is_no_difference() {
+        let status = |last: Value| -> PodStatus {
+            let container = json!({"name": "c", "image": "i", "imageID": "", "ready": true, "restartCount": 0, "lastState": last});
+            serde_json::from_value(json!({"containerStatuses": [container], "initContainerStatuses": [container]})).unwrap()
+        };
+        assert!(same(&status(json!({})), &status(Value::Null)));
+        assert!(!same(&status(json!({"terminated": {"exitCode": 1}})), &status(Value::Null)));
     }
 }

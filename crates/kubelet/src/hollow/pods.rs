@@ -1,10 +1,12 @@
-//! All pods of the hollow nodes: what a look at one says is written to the API. Pods to which nothing happens take no memory here.
+//! All pods of the hollow nodes: what a look at one says is written to the API. Of a pod to which nothing happens only a revision is kept.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use api::core::v1::{ObjectReference, Pod};
+use client::meta::revision_of;
 use client::watch::{Step, follow};
 use client::{Api, EventType, Selection, WorkQueue};
 use kube::api::{Patch, PatchParams};
@@ -19,12 +21,21 @@ use crate::status_manager::{delete, same, status_patch};
 /// Thousands of kubelets would write at once: with few the server would sync its log for few writes at a time.
 const WORKERS: usize = 128;
 
+/// How far a pod has been dealt with.
+#[derive(Clone, Copy)]
+struct Done {
+    /// That of our last write, or the one in which there was nothing to write.
+    revision: u64,
+    /// Nothing more will happen to it by itself.
+    rests: bool,
+}
+
 pub(super) struct Pods {
     fleet: Arc<Fleet>,
     /// By UID: pods that are to be looked at now or later.
     waiting: Mutex<HashMap<String, Arc<Pod>>>,
-    /// By UID: the revision of our last write, until the watch has it.
-    written: Mutex<HashMap<String, u64>>,
+    /// By the hash of the UID.
+    done: Mutex<HashMap<u64, Done>>,
     addresses: Mutex<Addresses>,
     queue: WorkQueue<String>,
 }
@@ -32,7 +43,7 @@ pub(super) struct Pods {
 impl Pods {
     pub fn start(fleet: &Arc<Fleet>, tasks: &base::Tasks) {
         let addresses = Mutex::new(Addresses(vec![[0; 4]; fleet.options.nodes as usize]));
-        let pods = Self { fleet: fleet.clone(), waiting: Mutex::default(), written: Mutex::default(), addresses, queue: WorkQueue::new() };
+        let pods = Self { fleet: fleet.clone(), waiting: Mutex::default(), done: Mutex::default(), addresses, queue: WorkQueue::new() };
         let (pods, group) = (Arc::new(pods), tasks.clone());
         tasks.spawn_restarting("hollow-pod-watch", move || pods.clone().follow(group.clone()));
     }
@@ -61,14 +72,18 @@ impl Pods {
     }
 
     fn step(&self, step: Step<Pod>) {
+        let is_listed = matches!(step, Step::Listed(_));
         match step {
             Step::Listed(pod) | Step::Applied(pod) => {
                 let Some(node) = self.node(&pod) else { return };
                 if let Some(address) = address_of(&pod) {
                     self.addresses.lock().keep(node, address);
                 }
-                if !self.is_news(&pod) {
-                    return;
+                match self.done(&pod) {
+                    // A store that was restored has lower revisions.
+                    Some(done) if is_listed && done.revision != revision_of(&pod.metadata) => _ = self.done.lock().remove(&hash(&pod)),
+                    Some(_) => return,
+                    None => {}
                 }
                 let uid = uid(&pod).to_owned();
                 self.waiting.lock().insert(uid.clone(), pod);
@@ -80,21 +95,15 @@ impl Pods {
                     self.addresses.lock().give_back(node, address);
                 }
                 self.waiting.lock().remove(uid(&pod));
-                self.written.lock().remove(uid(&pod));
+                self.done.lock().remove(&hash(&pod));
             }
             Step::Listing | Step::Complete | Step::Seen(_) => {}
         }
     }
 
-    /// Neither our own last write nor something older.
-    fn is_news(&self, pod: &Pod) -> bool {
-        let mut written = self.written.lock();
-        let Some(own) = written.get(uid(pod)).copied() else { return true };
-        let revision = client::meta::revision_of(&pod.metadata);
-        if revision >= own {
-            written.remove(uid(pod));
-        }
-        revision > own
+    /// `None`: this state of it is news.
+    fn done(&self, pod: &Pod) -> Option<Done> {
+        self.done.lock().get(&hash(pod)).copied().filter(|done| done.revision >= revision_of(&pod.metadata))
     }
 
     async fn work(self: Arc<Self>) {
@@ -114,24 +123,41 @@ impl Pods {
     }
 
     async fn settle(&self, pod: &Arc<Pod>) -> Result<(), kube::Error> {
-        let Some(node) = self.node(pod) else { return Ok(()) };
+        // The watch often brings a write of ours before its answer does.
+        let Some(node) = self.node(pod).filter(|_| !self.done(pod).is_some_and(|done| done.rests)) else {
+            self.forget(pod);
+            return Ok(());
+        };
         let address = address_of(pod).unwrap_or_else(|| self.addresses.lock().take(node));
         let found = look(pod, &Fleet::address(node).to_string(), &address.to_string(), base::clock::now());
-        let mut newest = pod.clone();
+        let (mut newest, mut revision) = (pod.clone(), revision_of(&pod.metadata));
         let again = found.as_ref().and_then(|look| look.again);
         if let Some(look) = found.filter(|look| !same(api_status(pod), &look.status)) {
-            if !self.write(pod, &look).await? {
+            let written = self.write(pod, &look).await;
+            if matches!(written, Ok(None)) && address_of(pod).is_none() {
+                self.addresses.lock().give_back(node, address);
+            }
+            let Some(written) = written? else {
                 self.forget(pod);
                 return Ok(());
-            }
+            };
+            revision = written;
             if again.is_some() {
-                newest = Arc::new(Pod { status: Some(look.status), ..Pod::clone(pod) });
+                let mut now = Pod { status: Some(look.status), ..Pod::clone(pod) };
+                now.metadata.resource_version = Some(written.to_string());
+                newest = Arc::new(now);
             }
             look.events.into_iter().for_each(|(reason, note, field)| self.tell(pod, reason, note, field));
         }
         if pod.metadata.deletion_timestamp.is_some() {
             delete(&self.fleet.client, pod).await?;
         }
+        let waiting = self.waiting.lock();
+        // One that is gone meanwhile is not there any more.
+        if waiting.contains_key(uid(pod)) {
+            self.done.lock().insert(hash(pod), Done { revision, rests: again.is_none() });
+        }
+        drop(waiting);
         match again {
             Some(delay) => {
                 let mut waiting = self.waiting.lock();
@@ -153,16 +179,15 @@ impl Pods {
         }
     }
 
-    /// False: the pod is gone.
-    async fn write(&self, pod: &Pod, look: &Look) -> Result<bool, kube::Error> {
+    /// Gives the pod's revision, unless it is gone or has changed.
+    async fn write(&self, pod: &Pod, look: &Look) -> Result<Option<u64>, kube::Error> {
         let api: Api<Pod> = Api::namespaced(self.fleet.client.clone(), namespace(pod));
-        let patch = status_patch(pod.status.as_ref(), &look.status, uid(pod));
+        // What comes back by the watch is not looked at, so it must not carry what somebody else did meanwhile.
+        let unchanged = ("resourceVersion", pod.metadata.resource_version.as_deref().unwrap_or_default());
+        let patch = status_patch(pod.status.as_ref(), &look.status, unchanged);
         match api.patch_status_briefly(name(pod), &PatchParams::default(), &Patch::Strategic(&patch)).await {
-            Ok(written) => {
-                self.written.lock().insert(uid(pod).to_owned(), written.revision());
-                Ok(true)
-            }
-            Err(error) if has_reason(&error, "NotFound") || has_reason(&error, "Conflict") => Ok(false),
+            Ok(written) => Ok(Some(written.revision())),
+            Err(error) if has_reason(&error, "NotFound") || has_reason(&error, "Conflict") => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -171,6 +196,10 @@ impl Pods {
         let about = ObjectReference { field_path: Some(field), ..client::object_ref(pod) };
         self.fleet.recorder.event(&about, EventType::Normal, reason, "", note);
     }
+}
+
+fn hash(pod: &Pod) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(uid(pod))
 }
 
 fn address_of(pod: &Pod) -> Option<Ipv4Addr> {

@@ -49,13 +49,15 @@ pub async fn renew(client: &Client, name: &str, seconds: i32, uid: Option<String
         Some(lease) => Some(lease),
         None => api.get_opt(name).await?,
     };
-    let Some(lease) = current else {
-        return match api.create(&PostParams::default(), &filled(name, seconds, uid, Lease::default())).await {
-            Err(error) if has_reason(&error, "AlreadyExists") => api.get(name).await,
-            answer => answer,
-        };
-    };
-    api.replace(name, &PostParams::default(), &filled(name, seconds, uid, lease)).await
+    let is_new = current.is_none();
+    let (mut lease, params) = (filled(name, seconds, uid, current.unwrap_or_default()), PostParams::default());
+    let written = if is_new { api.create_briefly(&params, &lease).await } else { api.replace_briefly(name, &params, &lease).await };
+    match written {
+        Ok(written) => lease.metadata.resource_version = Some(written.revision().to_string()),
+        Err(error) if has_reason(&error, "AlreadyExists") => return api.get(name).await,
+        Err(error) => return Err(error),
+    }
+    Ok(lease)
 }
 
 fn filled(name: &str, seconds: i32, uid: Option<String>, mut lease: Lease) -> Lease {
