@@ -2,10 +2,11 @@
 
 use std::error::Error as _;
 use std::io;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use http_body_util::BodyExt;
 use kube::client::Body;
 use kube::core::Status;
@@ -16,6 +17,10 @@ use serde_json::value::RawValue;
 
 use crate::decoded::Shared;
 use crate::erased::AnyArc;
+
+/// Where so many events wait, as at a list, other threads decode them while those before are delivered.
+const BATCH: usize = 128;
+const BATCHES_AT_ONCE: usize = 3;
 
 #[derive(Deserialize)]
 struct RawEvent<'a> {
@@ -35,7 +40,21 @@ const BEGINNINGS: [(&str, Made); 3] = [
 
 /// Ends with the body; a connection that was cut ends it too, as the caller goes on from the last revision either way.
 pub fn read(body: Body, decoder: Shared) -> BoxStream<'static, Result<WatchEvent<AnyArc>>> {
-    lines(body).map(move |line| parse(&line?, &decoder)).boxed()
+    let decoder = Arc::new(decoder);
+    let decode = move |lines: Vec<Result<Bytes>>| {
+        let (decoder, is_long) = (decoder.clone(), lines.len() == BATCH);
+        let events = move || futures::stream::iter(lines.into_iter().map(|line| parse(&line?, &decoder)).collect::<Vec<_>>());
+        match is_long {
+            true => tokio::task::spawn_blocking(events).map(|events| events.unwrap_or_else(failed)).left_future(),
+            false => std::future::ready(events()).right_future(),
+        }
+    };
+    lines(body).ready_chunks(BATCH).map(decode).buffered(BATCHES_AT_ONCE).flatten().boxed()
+}
+
+/// The runtime ends.
+fn failed(error: tokio::task::JoinError) -> futures::stream::Iter<std::vec::IntoIter<Result<WatchEvent<AnyArc>>>> {
+    futures::stream::iter(vec![Err(Error::ReadEvents(io::Error::other(error)))])
 }
 
 fn parse(line: &[u8], decoder: &Shared) -> Result<WatchEvent<AnyArc>> {
@@ -171,5 +190,16 @@ mod tests {
         let line = br#"{"kind":"Status","apiVersion":"v1","status":"Failure","message":"gone","reason":"Expired","code":410}"#;
         let error = parse(line, &pods()).expect_err("an error");
         assert!(matches!(error, Error::Api(status) if status.code == 410));
+    }
+
+    #[tokio::test]
+    async fn a_burst_keeps_its_order_up_to_what_is_wrong() {
+        let names: Vec<String> = (0..BATCH * 5 + 3).map(|at| at.to_string()).collect();
+        let line = |name: &String| format!("{{\"type\":\"ADDED\",\"object\":{{\"metadata\":{{\"name\":\"{name}\"}}}}}}\n");
+        let body: String = names.iter().map(line).chain(["nonsense\n".to_owned()]).collect();
+        let mut events: Vec<_> = read(Body::from(body.into_bytes()), pods()).collect().await;
+        assert!(events.pop().is_some_and(|last| last.is_err()));
+        let name = |event| if let Ok(WatchEvent::<AnyArc>::Added(pod)) = event { pod.meta().name.clone() } else { None };
+        assert_eq!(events.into_iter().filter_map(name).collect::<Vec<_>>(), names);
     }
 }

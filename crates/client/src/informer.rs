@@ -104,6 +104,8 @@ pub struct Common {
 impl Common {
     pub fn start(client: Client, tasks: Tasks) -> Self {
         let informers = Informers::new(client, tasks);
+        // None of them reads these.
+        informers.trimmed::<Node>(|node| node.status.iter_mut().for_each(|status| (status.capacity, status.node_info) = (None, None)));
         Self { pods: informers.of(), nodes: informers.of() }
     }
 

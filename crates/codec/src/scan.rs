@@ -43,6 +43,10 @@ impl<'j> Cursor<'j> {
 
     #[inline]
     fn eat(&mut self, byte: u8) -> bool {
+        if self.text.as_bytes().get(self.at) == Some(&byte) {
+            self.at += 1;
+            return true;
+        }
         let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);
         is_next
@@ -81,7 +85,7 @@ impl<'j> Cursor<'j> {
         serde_json::from_str(&self.text[quote..self.at]).ok()
     }
 
-    #[inline]
+    #[inline(always)]
     fn rest_of_text(&mut self) -> Option<()> {
         let bytes = self.text.as_bytes();
         loop {
@@ -153,22 +157,53 @@ impl<'j> Cursor<'j> {
         Some(())
     }
 
+    /// One loop for all levels: most of the time in reading an object goes into what is passed over.
     fn pass(&mut self) -> Option<()> {
-        match self.peek()? {
-            b'"' => {
-                self.at += 1;
-                self.rest_of_text()
+        // A bit for each open level, the innermost last: 1 for an object. Above them is one more that is set.
+        let (mut open, deepest) = (1_u128, 1_u128 << (MAX_DEPTH - self.depth));
+        let mut from = self.clone();
+        loop {
+            let mut is_first = false;
+            match from.peek()? {
+                b'"' => {
+                    from.at += 1;
+                    from.rest_of_text()?;
+                }
+                first @ (b'{' | b'[') => {
+                    (open < deepest).then_some(())?;
+                    from.at += 1;
+                    // Each closing bracket is two after its opening one.
+                    is_first = !from.eat(first + 2);
+                    if is_first {
+                        open = open << 1 | u128::from(first == b'{');
+                    }
+                }
+                _ => from.at = from.clone().after_word()?,
             }
-            b'{' => self.between(b'{', b'}', |from| {
+            loop {
+                if open == 1 {
+                    self.at = from.at;
+                    return Some(());
+                }
+                if is_first || from.eat(b',') {
+                    break;
+                }
+                from.eat(if open & 1 == 1 { b'}' } else { b']' }).then_some(())?;
+                open >>= 1;
+            }
+            if open & 1 == 1 {
                 from.eat(b'"').then_some(())?;
                 from.rest_of_text()?;
                 from.eat(b':').then_some(())?;
-                from.pass()
-            }),
-            b'[' => self.between(b'[', b']', Self::pass),
-            b'-' | b'0'..=b'9' => self.pass_number(),
-            _ => (self.word("true") || self.word("false") || self.word("null")).then_some(()),
+            }
         }
+    }
+
+    fn after_word(mut self) -> Option<usize> {
+        if !(self.word("true") || self.word("false") || self.word("null")) {
+            self.pass_number()?;
+        }
+        Some(self.at)
     }
 
     fn pass_number(&mut self) -> Option<()> {

@@ -7,6 +7,7 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ptr;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use libmimalloc_sys::{mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned};
 
@@ -50,12 +51,33 @@ struct Kept {
 }
 
 thread_local! {
+    static OBEYED: Cell<u32> = const { Cell::new(0) };
     static KEPT: [Kept; SIZES.len()] = const { [const { Kept { first: Cell::new(ptr::null_mut()), room: Cell::new(0) } }; SIZES.len()] };
 }
 
 /// From now on this thread keeps blocks; it calls `stop_keeping` before it ends.
 pub fn start_keeping() {
     KEPT.with(|kept| kept.iter().zip(SIZES).for_each(|(kept, size)| kept.room.set((KEPT_BYTES / size).min(KEPT_BLOCKS))));
+}
+
+/// Counts the times that all threads were asked to give back what they do not use.
+static ASKED: AtomicU32 = AtomicU32::new(0);
+
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
+
+/// mimalloc sees what other threads have freed of a thread's pages only when that thread asks for more of the same size.
+pub fn ask_to_give_back() {
+    ASKED.fetch_add(1, Ordering::Relaxed);
+}
+
+/// For a thread that has nothing to do.
+pub fn give_back_if_asked() {
+    let asked = ASKED.load(Ordering::Relaxed);
+    if OBEYED.replace(asked) != asked {
+        mi_collect(true);
+    }
 }
 
 pub fn stop_keeping() {

@@ -118,14 +118,18 @@ async fn start(options: &UpOptions, database: &Database, tasks: &Tasks, turns: &
     let common = is_alone.then(|| Common::start(program(&server, "kube-controller-manager"), tasks.clone()));
     let plane = ControlPlane { options, tasks, turns, is_alone, common, addresses, node, networking, server, ca_pem };
     let admin = access::in_process(&plane.server, "oxikube", "oxikube", &["system:masters"]);
-    plane.start(&admin).await?;
-    if !plane.is_alone {
-        tasks.spawn_critical("control planes", roster::keep(database.engine().clone(), admin.clone()));
-        servers::follow(admin.clone(), options.endpoint()?, layout, tasks);
-    }
-    tasks.spawn_critical("certificates", credentials::keep(options.clone()));
-    let network_folder = runtime.await.context("starting the container runtime")??;
-    plane.start_node(network_folder).await?;
+    let others = async {
+        plane.start(&admin).await?;
+        if !plane.is_alone {
+            tasks.spawn_critical("control planes", roster::keep(database.engine().clone(), admin.clone()));
+            servers::follow(admin.clone(), options.endpoint()?, layout, tasks);
+        }
+        tasks.spawn_critical("certificates", credentials::keep(options.clone()));
+        plane.start_node(runtime.await.context("starting the container runtime")??).await
+    };
+    tokio::try_join!(plane.start_scheduler(), others)?;
+    // They end with the process: taking a large cluster's caches apart would only hold that up.
+    std::mem::forget((plane.server.clone(), plane.common.clone()));
     tasks.spawn("role", mark(admin.clone(), plane.node));
     Ok(admin)
 }
@@ -234,12 +238,8 @@ fn program(server: &ApiServer, name: &'static str) -> Client {
 
 impl ControlPlane<'_> {
     async fn start(&self, admin: &Client) -> Result<()> {
-        // First those that do not wait for their caches.
         let (work, client) = (self.controllers()?, program(&self.server, "kube-controller-manager"));
         self.in_turns("kube-controller-manager", client, move |tasks| ready(work.start(&tasks))).await?;
-        let (client, gates, common) = (program(&self.server, "kube-scheduler"), further(self.options)?.feature_gates, self.common.clone());
-        self.in_turns("kube-scheduler", client.clone(), move |tasks| schedule(client.clone(), gates.clone(), common.clone(), tasks))
-            .await?;
         if self.options.entrance.ingress {
             let client = access::account(&self.server, "oxikube", entrance::ACCOUNT);
             entrance::start(&self.options.entrance, admin, &client, &self.addresses, self.tasks).await?;
@@ -250,6 +250,12 @@ impl ControlPlane<'_> {
         addons::ensure(admin, &dns).await?;
         let common = joining::Common { network: self.options.node.network, store_ports: self.options.store_ports };
         joining::ensure(admin, &self.options.endpoint()?, &self.ca_pem, &self.networking, &common).await
+    }
+
+    /// Returns when it knows all pods and nodes, which takes a while where they are many.
+    async fn start_scheduler(&self) -> Result<()> {
+        let (client, gates, common) = (program(&self.server, "kube-scheduler"), further(self.options)?.feature_gates, self.common.clone());
+        self.in_turns("kube-scheduler", client.clone(), move |tasks| schedule(client.clone(), gates.clone(), common.clone(), tasks)).await
     }
 
     /// Begins the work at once where nobody else could do it, else when it is this one's turn.

@@ -9,6 +9,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Processor time between two looks.
 const BUSY: Duration = Duration::from_millis(500);
 const LARGE_BYTES: u64 = 96 << 20;
+/// At one of so many looks a large process that is not busy gives back what it does not use.
+const GIVE_BACK_EVERY: u32 = 10;
 
 /// Best effort: either way all works.
 pub fn allow(is_allowed: bool) {
@@ -18,12 +20,16 @@ pub fn allow(is_allowed: bool) {
 pub async fn follow_load() {
     let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     let (mut before, mut is_allowed) = (used(), false);
-    loop {
+    for look in (0..GIVE_BACK_EVERY).cycle() {
         tokio::time::sleep(LOOK_EVERY).await;
         let now = used();
-        let is_wanted = now.saturating_sub(before) >= BUSY && base::process::own_bytes().is_some_and(|bytes| bytes >= LARGE_BYTES);
+        let is_large = || base::process::own_bytes().is_some_and(|bytes| bytes >= LARGE_BYTES);
+        let is_wanted = now.saturating_sub(before) >= BUSY && is_large();
         if is_wanted != is_allowed {
             allow(is_wanted);
+        }
+        if !is_wanted && look == 0 && is_large() {
+            crate::allocator::ask_to_give_back();
         }
         (before, is_allowed) = (now, is_wanted);
     }

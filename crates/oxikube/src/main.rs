@@ -114,6 +114,7 @@ fn main() -> ExitCode {
     if let Some(code) = tool {
         return code;
     }
+    huge_pages::allow(false);
     let cli = match up_to_date(component::spread_name(arguments)).and_then(component::etcd_line) {
         Ok(Some(arguments)) => Cli::parse_from(arguments),
         Ok(None) => return ExitCode::SUCCESS,
@@ -122,8 +123,8 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    huge_pages::allow(false);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime.on_thread_park(allocator::give_back_if_asked);
     let runtime = match runtime.enable_all().on_thread_start(allocator::start_keeping).on_thread_stop(allocator::stop_keeping).build() {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -23,7 +23,7 @@ use crate::state::queue::QueuedPod;
 use crate::{follow, prebind};
 
 /// How many bindings and reports may be on their way at once.
-const MAX_WRITES: usize = 64;
+const MAX_WRITES: usize = 128;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SchedulerError {

@@ -26,6 +26,8 @@ pub struct EngineOptions {
     pub checkpoint_wal_bytes: u64,
     /// Values kept in memory; the others are read from the disk. Those not saved yet stay in any case.
     pub value_cache_bytes: u64,
+    /// Values that are saved stay in that memory while there is room.
+    pub keeps_saved_values: bool,
 }
 
 impl Default for EngineOptions {
@@ -39,6 +41,7 @@ impl Default for EngineOptions {
             wal_segment_bytes: 16 << 20,
             checkpoint_wal_bytes: 16 << 20,
             value_cache_bytes: 64 << 20,
+            keeps_saved_values: true,
         }
     }
 }
@@ -46,7 +49,7 @@ impl Default for EngineOptions {
 impl EngineOptions {
     /// For a store whose only user keeps the newest values itself, as an API server does.
     pub fn under_cache() -> Self {
-        Self { value_cache_bytes: 16 << 20, ..Self::default() }
+        Self { value_cache_bytes: 16 << 20, keeps_saved_values: false, ..Self::default() }
     }
 
     /// The settings for a store in `dir`: on a small disk the files of the log are small, too, or they and what is reserved would leave no room for keys.

@@ -120,7 +120,7 @@ pub(crate) fn recover(files: Arc<dyn Files>, log_files: Arc<dyn Files>, options:
 pub(crate) fn load(files: Arc<dyn Files>, options: &EngineOptions, now_ms: u64) -> Result<Restored, KvError> {
     let (mut checkpoint, loaded) = Checkpoint::open(files, options.checkpoint_wal_bytes)?;
     let store = loaded.as_ref().map(|loaded| loaded.saved.meta.store);
-    let state = restore(&mut checkpoint, loaded, options.value_cache_bytes, now_ms)?;
+    let state = restore(&mut checkpoint, loaded, options, now_ms)?;
     let saved = Meta {
         store: store.unwrap_or(0),
         applied_index: state.applied_index,
@@ -131,9 +131,9 @@ pub(crate) fn load(files: Arc<dyn Files>, options: &EngineOptions, now_ms: u64) 
 }
 
 /// The state that a checkpoint holds.
-pub(crate) fn restore(checkpoint: &mut Checkpoint, loaded: Option<Loaded>, cache_bytes: u64, now_ms: u64) -> Result<State, KvError> {
+pub(crate) fn restore(checkpoint: &mut Checkpoint, loaded: Option<Loaded>, options: &EngineOptions, now_ms: u64) -> Result<State, KvError> {
     let saved = loaded.as_ref().map_or(State::default().revision, |loaded| loaded.saved.meta.revision);
-    let shelf = Arc::new(Shelf::new(checkpoint.segments(), Arc::new(Residents::new(cache_bytes, saved))));
+    let shelf = Arc::new(Shelf::new(checkpoint.segments(), Arc::new(Residents::new(options, saved))));
     let Some(Loaded { saved, versions }) = loaded else { return Ok(State::new(shelf)) };
     let (state, removed) = State::restore(&saved, &versions, shelf, now_ms)?;
     checkpoint.bury(&removed);

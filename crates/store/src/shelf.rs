@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::index::{Item, Version};
 use crate::kv::{KvError, Revision};
+use crate::options::EngineOptions;
 use crate::segment::{Segment, stored_bytes};
 
 /// Two values so near to each other are read together.
@@ -22,6 +23,8 @@ const KEPT_OF_ONE_READ: usize = 2048;
 const RESIDENT_OVERHEAD_BYTES: u64 = 64;
 /// Values that were read since they came in get another turn, so many at a time.
 const TURNS: usize = 16;
+/// Where saved values are not wanted, this part of the budget still holds what a watch that is a little behind, or a transaction, is about to ask for.
+const LEAST_KEPT: u64 = 8;
 /// Values that are let go under one hold of the queue.
 const STEP: usize = 256;
 /// With so many times what may stay in memory the keeper hurries, and with so many writers wait for it.
@@ -116,6 +119,8 @@ pub(crate) struct Residents {
     queue: Mutex<Queue>,
     /// `None`: nothing is ever saved, so everything stays.
     budget_bytes: Option<u64>,
+    /// Beyond this, values that are saved are let go.
+    kept_bytes: u64,
     /// Versions up to here can be read from the segments.
     saved: AtomicI64,
     /// The bytes of the queue, for those who do not want to wait for it.
@@ -130,13 +135,15 @@ struct Queue {
 
 impl Default for Residents {
     fn default() -> Self {
-        Self { queue: Mutex::default(), budget_bytes: None, saved: AtomicI64::new(0), bytes: AtomicU64::new(0) }
+        Self { queue: Mutex::default(), budget_bytes: None, kept_bytes: 0, saved: AtomicI64::new(0), bytes: AtomicU64::new(0) }
     }
 }
 
 impl Residents {
-    pub fn new(budget_bytes: u64, saved: Revision) -> Self {
-        Self { budget_bytes: Some(budget_bytes), saved: AtomicI64::new(saved), ..Self::default() }
+    pub fn new(options: &EngineOptions, saved: Revision) -> Self {
+        let budget = options.value_cache_bytes;
+        let kept_bytes = if options.keeps_saved_values { budget } else { budget / LEAST_KEPT };
+        Self { budget_bytes: Some(budget), kept_bytes, saved: AtomicI64::new(saved), ..Self::default() }
     }
 
     /// Whether so much is not saved that the keeper should hurry.
@@ -162,18 +169,19 @@ impl Residents {
     /// Everything up to `revision` is saved, and whoever asks the state for its shelf finds it there.
     pub fn set_saved(&self, revision: Revision) {
         self.saved.store(revision, Ordering::Release);
-        let Some(budget) = self.budget_bytes else { return };
         // In small steps: whoever writes waits for the queue while the state is held.
-        while self.make_room(&mut self.queue.lock(), budget, STEP) {}
+        while self.make_room(&mut self.queue.lock(), STEP) {}
     }
 
     /// Counts a version that came with its value.
     pub fn added(&self, version: &Arc<Version>) {
-        let Some(budget) = self.budget_bytes.filter(|_| version.length > 0) else { return };
+        if self.budget_bytes.is_none() || version.length == 0 {
+            return;
+        }
         let mut queue = self.queue.lock();
         queue.bytes += u64::from(version.length) + RESIDENT_OVERHEAD_BYTES;
         queue.versions.push_back(version.clone());
-        self.make_room(&mut queue, budget, 2 * TURNS);
+        self.make_room(&mut queue, 2 * TURNS);
     }
 
     /// Keeps a value that was read.
@@ -185,17 +193,17 @@ impl Residents {
     }
 
     /// Looks at the oldest values, a few of them; returns whether there is more to let go.
-    fn make_room(&self, queue: &mut Queue, budget: u64, at_most: usize) -> bool {
-        let more = self.let_go(queue, budget, at_most);
+    fn make_room(&self, queue: &mut Queue, at_most: usize) -> bool {
+        let more = self.let_go(queue, at_most);
         self.bytes.store(queue.bytes, Ordering::Relaxed);
         more
     }
 
-    fn let_go(&self, queue: &mut Queue, budget: u64, at_most: usize) -> bool {
+    fn let_go(&self, queue: &mut Queue, at_most: usize) -> bool {
         let saved = self.saved.load(Ordering::Acquire);
         let mut turns = TURNS;
         for _ in 0..at_most {
-            let found = queue.versions.front().filter(|oldest| queue.bytes > budget && oldest.mod_revision <= saved);
+            let found = queue.versions.front().filter(|oldest| queue.bytes > self.kept_bytes && oldest.mod_revision <= saved);
             if found.is_none() {
                 return false;
             }

@@ -19,9 +19,9 @@ use super::wakes::Wakes;
 use crate::table::Resource;
 use crate::transport::negotiate::{Media, Shape};
 
-/// History kept whatever its age; history kept if it is younger than `MAX_AGE`.
+/// So many changes are kept until they are so old: of a burst all that a slow watch may still ask for, else enough to go on from the last bookmark.
+const HISTORY: [(usize, Duration); 3] = [(MIN_EVENTS, Duration::MAX), (8 * 1024, MAX_AGE), (32 * 1024, Duration::from_secs(10))];
 const MIN_EVENTS: usize = 256;
-const MAX_EVENTS: usize = 32 * 1024;
 const MAX_AGE: Duration = Duration::from_secs(75);
 /// Only so many of the last changes keep their encoded frames: watches take them within moments, and a late one makes them again.
 const FRAMED: u64 = 512;
@@ -353,9 +353,8 @@ impl State {
     }
 
     fn trim(&mut self, now: Instant) {
-        while self.log.len() > MIN_EVENTS {
-            let Some(oldest) = self.log.front() else { return };
-            if self.log.len() <= MAX_EVENTS && now.duration_since(oldest.at) < MAX_AGE {
+        while let Some(oldest) = self.log.front() {
+            if HISTORY.iter().any(|(count, age)| self.log.len() <= *count && now.duration_since(oldest.at) < *age) {
                 return;
             }
             self.floor = oldest.revision();
@@ -518,5 +517,17 @@ mod tests {
         assert_eq!((page.iter().map(|e| e.key.as_ref()).collect::<Vec<_>>(), more), (vec!["a/x", "a/y"], true));
         let (page, more) = collection.list("a/", "a/y\0", |_| true, 2);
         assert_eq!((page.len(), more), (1, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_is_kept_whole_for_a_moment_and_its_end_for_longer() {
+        let (collection, burst) = (collection(), 10_000);
+        (1..=burst).for_each(|revision| put(&collection, "a/x", revision));
+        tokio::time::advance(Duration::from_secs(9)).await;
+        collection.trim();
+        assert!(collection.position_after(0).is_ok());
+        tokio::time::advance(Duration::from_secs(60)).await;
+        collection.trim();
+        assert_eq!(collection.position_after(0), Err(TooOld { oldest: burst - 8192 }));
     }
 }

@@ -90,7 +90,16 @@ impl Entry {
         let mut labels = Vec::new();
         // Who looks for the fields goes through all of it anyway.
         let metadata = metadata(&value, names.is_empty(), |from| {
-            from.fields(|from, name| if name == "labels" { read_labels(from, &mut labels) } else { from.skip() })
+            let mut is_found = false;
+            let passed = from.fields(|from, name| {
+                if name != "labels" {
+                    return from.skip();
+                }
+                read_labels(from, &mut labels)?;
+                is_found = !names.is_empty();
+                (!is_found).then_some(())
+            });
+            passed.or(is_found.then_some(()))
         })?;
         let fields = if names.is_empty() { Vec::new() } else { row.selectable_fields(&value)? };
         let texts = Texts::of(fields.iter().map(String::as_str).chain(labels.iter().flatten().map(Cow::as_ref)));

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use api::{Reason, StatusError};
 use bytes::Bytes;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use store::{Event as StoreEvent, EventKind as StoreEventKind, KeyRange, KeyValue, Kv, KvError, RangeRequest, Watch, WatchRequest};
 
@@ -28,7 +29,11 @@ use crate::table::Table;
 
 pub const ROOT: &str = "/registry/";
 const PAGE: usize = 1000;
+const PAGES_AT_ONCE: usize = 4;
+const KEYS_AT_ONCE: usize = 20 * PAGE;
 const TRIM_EVERY: Duration = Duration::from_secs(30);
+
+type Indexed = (Arc<Collection>, Result<Entry, Broken>);
 
 pub struct Cache {
     tables: Arc<Tables>,
@@ -64,10 +69,6 @@ impl Cache {
     }
 
     async fn load_from(&self, source: &Source) -> Result<(), KvError> {
-        let range = KeyRange::prefix(ROOT);
-        let end = range.end.clone().unwrap_or_default();
-        let mut found: HashMap<String, Vec<Result<Entry, Broken>>> = HashMap::new();
-        let mut start = range.key;
         // First the definitions: they say what else is an object.
         let defined = source.storage.range(RangeRequest::new(KeyRange::prefix(definitions::PREFIX))).await?;
         let revision = defined.revision;
@@ -75,25 +76,29 @@ impl Cache {
             self.tables.reset(&defined.kvs);
         }
         let table = self.tables.now();
-        loop {
-            let request = RangeRequest::new(KeyRange::between(start, end.clone())).limit(PAGE).at(revision);
-            let page = source.storage.range(request).await?;
-            let Some(last) = page.kvs.last() else { break };
-            start = [last.key.as_ref(), b"\0"].concat().into();
-            for kv in page.kvs {
-                if let Some((collection, key)) = self.locate(source, &table, &kv.key) {
-                    found.entry(collection.prefix.clone()).or_default().push(read(collection, &kv, key));
-                }
-            }
-            if !page.more {
-                break;
-            }
+        let table = &table;
+        let read = |page| async move {
+            let found = source.storage.range(RangeRequest::new(page).at(revision)).await?;
+            Ok::<_, KvError>(self.index(source, table, found.kvs).await)
+        };
+        let mut indexed = futures::stream::iter(pages(&source.storage, revision).await?).map(read).buffered(PAGES_AT_ONCE).boxed();
+        let mut found = HashMap::<String, Vec<_>>::new();
+        while let Some(page) = indexed.try_next().await? {
+            page.into_iter().for_each(|(collection, one)| found.entry_ref(&collection.prefix).or_default().push(one));
         }
         for collection in table.collections().filter(|collection| self.holds(source, collection)) {
             collection.reset(found.remove(&collection.prefix).unwrap_or_default(), revision);
         }
         source.revision.send_replace(revision);
         Ok(())
+    }
+
+    /// The objects among the keys of a page, made by another thread.
+    fn index(&self, source: &Source, table: &Table, page: Vec<KeyValue>) -> impl Future<Output = Vec<Indexed>> + use<> {
+        let locate = |kv: KeyValue| self.locate(source, table, &kv.key).map(|(of, key)| (of.clone(), key.to_owned())).map(|at| (at, kv));
+        let objects: Vec<_> = page.into_iter().filter_map(locate).collect();
+        let index = |((collection, key), kv): ((Arc<Collection>, String), KeyValue)| (collection.clone(), read(&collection, &kv, &key));
+        tokio::task::spawn_blocking(move || objects.into_iter().map(index).collect()).map(|page| page.expect("indexing does not panic"))
     }
 
     /// Whether a collection's objects are in this store. Others of its resource may have been left there: they are none.
@@ -203,6 +208,23 @@ impl Cache {
     fn locate<'t, 'k>(&self, source: &Source, table: &'t Table, key: &'k Bytes) -> Option<(&'t Arc<Collection>, &'k str)> {
         let key = std::str::from_utf8(key).ok()?.strip_prefix(ROOT)?;
         table.collection_of(key).filter(|(collection, _)| self.holds(source, collection))
+    }
+}
+
+/// Ranges of about `PAGE` keys that make up all. They can be read beside each other; and for a page that is asked for by a limit, a store counts all that follows.
+async fn pages(storage: &Storage, revision: i64) -> Result<Vec<KeyRange>, KvError> {
+    let (mut pages, mut rest) = (Vec::new(), KeyRange::prefix(ROOT));
+    loop {
+        let request = RangeRequest { keys_only: true, ..RangeRequest::new(rest.clone()).limit(KEYS_AT_ONCE).at(revision) };
+        let found = storage.range(request).await?;
+        let before = pages.len();
+        for last in found.kvs.chunks(PAGE).filter_map(<[_]>::last) {
+            let end = Bytes::from([last.key.as_ref(), b"\0"].concat());
+            pages.push(KeyRange::between(std::mem::replace(&mut rest.key, end.clone()), end));
+        }
+        if !found.more || pages.len() == before {
+            return Ok(pages);
+        }
     }
 }
 

@@ -1,13 +1,13 @@
 //! The bytes of an object as their difference from those of a like one. Pods of one owner, nodes, leases and the versions of one object differ in a
 //! tenth of their text or less. Must not know what the bytes mean.
 
-use std::hash::{BuildHasher, Hasher};
+use std::hash::{DefaultHasher, Hasher};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use lz4_flex::block::{compress_into_with_dict, decompress_with_dict, get_maximum_output_size};
+use lz4_flex::block::{compress_with_dict, decompress_with_dict};
 use parking_lot::Mutex;
 
 /// Little is gained on smaller ones, and LZ4 looks back no further than twice the largest.
@@ -46,13 +46,7 @@ impl Packed {
 
 /// The models of one collection, by family and length. One lives as long as an object that is told by it.
 #[derive(Default)]
-pub struct Models(Mutex<Known>);
-
-#[derive(Default)]
-struct Known {
-    models: HashMap<u64, Weak<Bytes>>,
-    block: Vec<u8>,
-}
+pub struct Models(Mutex<HashMap<u64, Weak<Bytes>>>);
 
 impl Models {
     /// An object that is like no other stays whole, and is the model for the next ones of its family.
@@ -60,30 +54,27 @@ impl Models {
         if !SIZES.contains(&whole.length) || !whole.difference.is_empty() {
             return;
         }
-        let Known { models, block } = &mut *self.0.lock();
-        let mut family = models.hasher().build_hasher();
+        let mut family = DefaultHasher::new();
         // Names are made by numbering, or by a random end behind a dash.
         let stem = name.rsplit_once('-').map_or(name, |(stem, _)| stem);
         stem.bytes().filter(|letter| !letter.is_ascii_digit()).for_each(|letter| family.write_u8(letter));
         family.write_usize(whole.length / LENGTH_STEP);
-        let place = models.entry(family.finish()).or_default();
-        if let Some(model) = place.upgrade() {
-            block.resize(block.len().max(get_maximum_output_size(whole.length)), 0);
-            let size = compress_into_with_dict(&whole.model, block, &model).ok();
-            if let Some(size) = size.filter(|size| size * GAIN <= whole.length) {
-                (whole.model, whole.difference) = (model, block[..size].into());
+        let model = self.0.lock().get(&family.finish()).and_then(Weak::upgrade);
+        if let Some(model) = model {
+            let block = compress_with_dict(&whole.model, &model);
+            if block.len() * GAIN <= whole.length {
+                (whole.model, whole.difference) = (model, block[..].into());
                 return;
             }
         }
-        *place = Arc::downgrade(&whole.model);
+        self.0.lock().insert(family.finish(), Arc::downgrade(&whole.model));
     }
 
     /// Forgets the families that have died out.
     pub fn trim(&self) {
-        let mut known = self.0.lock();
-        known.models.retain(|_, model| model.strong_count() > 0);
-        known.models.shrink_to(16);
-        known.block = Vec::new();
+        let mut models = self.0.lock();
+        models.retain(|_, model| model.strong_count() > 0);
+        models.shrink_to(16);
     }
 }
 
@@ -121,10 +112,10 @@ mod tests {
         let (first, second) = (packed(&models, "node1", &text), packed(&models, "node2", &text));
         drop(first);
         models.trim();
-        assert_eq!((models.0.lock().models.len(), &second.bytes()[..]), (1, &text[..]));
+        assert_eq!((models.0.lock().len(), &second.bytes()[..]), (1, &text[..]));
         drop(second);
         models.trim();
-        assert!(models.0.lock().models.is_empty());
+        assert!(models.0.lock().is_empty());
     }
 
     #[test]

@@ -97,16 +97,21 @@ pub async fn update(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
         return Err(StatusError::bad_request(format!("the name of the object ({given}) does not match the name on the URL ({name})")));
     }
     create::check_namespace(call, &mut wanted.meta_mut().namespace)?;
-    let ownership = Ownership::Update(call.field_manager());
-    if call.info().create_on_update && call.subresource().is_empty() && get::read(call, &name).await?.is_none() {
-        call.authorize_also("create").await?;
-        wanted.meta_mut().resource_version = None;
-        let entry = create::create_object(call, wanted, ownership).await?;
-        return get::reply(call, 201, &entry).await;
+    let may_create = call.info().create_on_update && call.subresource().is_empty();
+    // The store is only asked whether it is there when the cache does not know it, or was wrong.
+    if !may_create || get::guessed(call, &name)?.is_some() || get::stored(call, &name).await?.is_some() {
+        let updated = match check_unconditional(call, wanted.as_ref()) {
+            Ok(()) => update_with(call, &mut |_, _| Ok(wanted.clone_object()), Ownership::Update(call.field_manager())).await,
+            Err(error) => Err(error),
+        };
+        if !may_create || updated.is_ok() || get::stored(call, &name).await?.is_some() {
+            return get::reply(call, 200, updated?.entry()).await;
+        }
     }
-    check_unconditional(call, wanted.as_ref())?;
-    let updated = update_with(call, &mut |_, _| Ok(wanted.clone_object()), ownership).await?;
-    get::reply(call, 200, updated.entry()).await
+    call.authorize_also("create").await?;
+    wanted.meta_mut().resource_version = None;
+    let entry = create::create_object(call, wanted, Ownership::Update(call.field_manager())).await?;
+    get::reply(call, 201, &entry).await
 }
 
 fn check_unconditional(call: &Call, wanted: &dyn Object) -> Result<(), StatusError> {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use apiserver::{ApiServer, Options, Service};
 use bytes::Bytes;
 use http::Request;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::{BodyExt, Empty, Full};
 use serde_json::{Value, json};
-use store::{Engine, EngineOptions, Kv, PutRequest};
+use store::{Engine, EngineOptions, KeyRange, Kv, PutRequest};
 use tower::ServiceExt;
 
 /// A server over a store that held these keys before it started.
@@ -48,6 +48,51 @@ async fn protobuf_is_listed_read_and_watched() {
     let revision = engine.put(PutRequest::new(key, value)).await.unwrap();
     let (_, seen) = get(&service, &format!("/api/v1/namespaces/n/configmaps/c?resourceVersion={revision}")).await;
     assert_eq!(seen["data"]["k"], "v", "it came through the watch");
+    tasks.stop();
+}
+
+/// More than are asked for at once, of keys and of values.
+#[tokio::test]
+async fn a_large_store_is_loaded_whole() {
+    const COUNT: usize = 20_500;
+    let tasks = base::Tasks::new();
+    let text = |at: usize| format!("{at} {}", "the same in all ".repeat(20));
+    let map = |at: usize| {
+        let metadata = format!(r#"{{"name":"m-{at:05}","namespace":"n","labels":{{"last":"{}"}}}}"#, at % 1000);
+        let json = format!(r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{metadata},"data":{{"k":"{}"}}}}"#, text(at));
+        (format!("/registry/configmaps/n/m-{at:05}"), json.into_bytes())
+    };
+    let (service, _engine) = server((0..COUNT).map(map).collect(), &tasks).await;
+    let (_, first) = get(&service, "/api/v1/namespaces/n/configmaps?limit=1").await;
+    assert_eq!(first["metadata"]["remainingItemCount"], COUNT - 1);
+    let (_, some) = get(&service, "/api/v1/namespaces/n/configmaps?labelSelector=last%3D499&resourceVersion=0").await;
+    let found: Vec<_> = some["items"].as_array().unwrap().iter().map(|map| map["data"]["k"].as_str().unwrap()).collect();
+    assert_eq!(found, (499..COUNT).step_by(1000).map(text).collect::<Vec<_>>());
+    let (_, all) = get(&service, "/api/v1/namespaces/n/configmaps?resourceVersion=0").await;
+    assert_eq!(all["items"].as_array().unwrap().len(), COUNT);
+    tasks.stop();
+}
+
+/// The cache may still have what another server has just deleted.
+#[tokio::test]
+async fn a_put_makes_a_lease_again_that_is_gone_from_the_store() {
+    let tasks = base::Tasks::new();
+    let (service, engine) = server(Vec::new(), &tasks).await;
+    let put = async |version: &Value| {
+        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "l", "resourceVersion": version}});
+        let request = Request::put("/apis/coordination.k8s.io/v1/namespaces/default/leases/l").header("content-type", "application/json");
+        let response = service.clone().oneshot(request.body(Full::new(Bytes::from(lease.to_string()))).unwrap()).await.unwrap();
+        let code = response.status().as_u16();
+        let answer: Value = serde_json::from_slice(&response.into_body().collect().await.unwrap().to_bytes()).unwrap();
+        (code, answer["metadata"]["resourceVersion"].clone())
+    };
+    let mut version = Value::Null;
+    for _ in 0..20 {
+        let (code, made) = put(&version).await;
+        assert_eq!((code, put(&json!("1")).await.0, put(&made).await.0), (201, 409, 200));
+        engine.delete(KeyRange::one("/registry/leases/default/l")).await.unwrap();
+        version = made;
+    }
     tasks.stop();
 }
 

@@ -429,6 +429,9 @@ async fn bindings_give_pods_their_node() {
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     assert_eq!(server.json(Method::POST, base, pod).await.0, 201);
     let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n"}});
+    let nameless = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": "p"}, "target": {"name": "No Node"}});
+    let (code, refused) = server.json(Method::POST, &format!("{base}/p/binding"), nameless).await;
+    assert_eq!((code, &refused["details"]["causes"][0]["field"]), (422, &json!("spec.nodeName")), "{refused}");
     let (code, done) = server.json(Method::POST, &format!("{base}/p/binding"), binding.clone()).await;
     assert_eq!((code, &done["status"]), (201, &json!("Success")), "{done}");
     let (_, seen) = server.json(Method::GET, &format!("{base}?fieldSelector=spec.nodeName%3Dn"), Value::Null).await;

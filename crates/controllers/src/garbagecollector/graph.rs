@@ -69,7 +69,8 @@ pub enum Look {
 
 #[derive(Default)]
 pub struct Graph {
-    nodes: HashMap<Uid, Node>,
+    /// Boxed: up to half of a table is empty.
+    nodes: HashMap<Uid, Box<Node>>,
     existing: HashMap<Arc<Kind>, HashSet<Uid>>,
     /// While a list of a kind runs: what it has named.
     listing: HashMap<Arc<Kind>, HashSet<Uid>>,
@@ -88,7 +89,7 @@ impl Graph {
     }
 
     pub fn node(&self, uid: Uid) -> Option<&Node> {
-        self.nodes.get(&uid)
+        self.nodes.get(&uid).map(Box::as_ref)
     }
 
     /// Nodes, and all known objects.
@@ -132,16 +133,18 @@ impl Graph {
         }
         let namespace: Box<str> = meta.namespace.as_deref().unwrap_or_default().into();
         let old = known.map(|node| (node.owners.clone(), node.waits_for_dependents, node.orphans)).unwrap_or_default();
-        let node = self.nodes.entry(uid).or_insert_with(|| Node {
-            kind: kind.clone(),
-            namespace: namespace.clone(),
-            name: meta.name.as_deref().unwrap_or_default().into(),
-            owners: Vec::new(),
-            dependents: HashSet::new(),
-            being_deleted,
-            waits_for_dependents: false,
-            orphans: false,
-            is_virtual: false,
+        let node = self.nodes.entry(uid).or_insert_with(|| {
+            Box::new(Node {
+                kind: kind.clone(),
+                namespace: namespace.clone(),
+                name: meta.name.as_deref().unwrap_or_default().into(),
+                owners: Vec::new(),
+                dependents: HashSet::new(),
+                being_deleted,
+                waits_for_dependents: false,
+                orphans: false,
+                is_virtual: false,
+            })
         });
         (node.kind, node.namespace, node.owners) = (kind.clone(), namespace.clone(), owners.clone());
         (node.being_deleted, node.waits_for_dependents, node.orphans, node.is_virtual) = (being_deleted, waits, orphans, false);
@@ -179,7 +182,7 @@ impl Graph {
                 if !exists {
                     looks.push(Look::Delete(owner.uid));
                 }
-                Node {
+                Box::new(Node {
                     kind: owner.kind.clone(),
                     namespace: namespace.into(),
                     name: owner.name.clone(),
@@ -189,7 +192,7 @@ impl Graph {
                     waits_for_dependents: false,
                     orphans: false,
                     is_virtual: !exists,
-                }
+                })
             });
             node.dependents.insert(uid);
             if node.waits_for_dependents {
@@ -220,7 +223,7 @@ impl Graph {
     /// Drops a node that has become uninteresting.
     fn shrink(&mut self, uid: Uid) {
         let idle = |node: &Node| node.owners.is_empty() && node.dependents.is_empty() && !node.waits_for_dependents && !node.orphans;
-        if self.nodes.get(&uid).is_some_and(idle) {
+        if self.node(uid).is_some_and(idle) {
             self.nodes.remove(&uid);
         }
     }
@@ -229,7 +232,7 @@ impl Graph {
     pub fn blockers(&self, uid: Uid) -> Vec<(Uid, bool)> {
         let dependents = self.nodes.get(&uid).map(|node| &node.dependents).into_iter().flatten();
         let blocks = |node: &&Node| node.owners.iter().any(|owner| owner.uid == uid && owner.blocks);
-        dependents.filter_map(|&dependent| Some((dependent, self.nodes.get(&dependent).filter(blocks)?.waits_for_dependents))).collect()
+        dependents.filter_map(|&dependent| Some((dependent, self.node(dependent).filter(blocks)?.waits_for_dependents))).collect()
     }
 
     fn owner(&mut self, reference: &OwnerReference) -> Owner {

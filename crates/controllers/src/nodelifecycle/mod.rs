@@ -249,10 +249,10 @@ impl Controller for NodeLifecycle {
 
     fn watch(&self, queue: &WorkQueue<Key>) {
         queue.add(Key::Monitor);
-        let (queue, recorder) = (queue.clone(), self.recorder.clone());
+        let (queue, recorder, since) = (queue.clone(), self.recorder.clone(), base::clock::now());
         self.nodes.on_change(move |delta| {
             let name = delta.object().metadata.name.clone().unwrap_or_default();
-            if let Some((reason, what)) = plan::news(delta.old().map(|node| &**node), delta.current().map(|node| &**node)) {
+            if let Some((reason, what)) = plan::news(delta.old().map(|node| &**node), delta.current().map(|node| &**node), since) {
                 recorder.event(&client::object_ref(&**delta.object()), EventType::Normal, reason, "", format!("Node {name} {what}"));
             }
             let Some(node) = delta.current() else { return };

@@ -18,10 +18,12 @@ pub fn is_ready(node: &Node) -> bool {
     ready(node).is_some_and(|ready| ready.status == "True")
 }
 
-/// What a change of a node is worth telling: the reason of an event, and its text after the node's name.
-pub fn news(old: Option<&Node>, new: Option<&Node>) -> Option<(&'static str, String)> {
+/// What a change of a node is worth telling: the reason of an event, and its text after the node's name. That a node is there which is older than the
+/// controller (`since`) is no news: a restart would write an event for each.
+pub fn news(old: Option<&Node>, new: Option<&Node>, since: Timestamp) -> Option<(&'static str, String)> {
     let name = |node: &Node| node.metadata.name.clone().unwrap_or_default();
     match (old, new) {
+        (None, Some(node)) if node.metadata.creation_timestamp.as_ref().is_some_and(|made| made.0.as_second() < since.as_second()) => None,
         (None, Some(node)) => Some(("RegisteredNode", format!("event: Registered Node {} in Controller", name(node)))),
         (Some(node), None) => Some(("RemovingNode", format!("event: Removing Node {} from Controller", name(node)))),
         (Some(old), Some(new)) if is_ready(old) && !is_ready(new) => Some(("NodeNotReady", "status is now: NodeNotReady".into())),
@@ -197,10 +199,14 @@ mod tests {
     #[test]
     fn what_is_told_of_a_node() {
         let (good, bad) = (node("Ready=True", "", false), node("Ready=Unknown", "", false));
-        let told = |old, new| news(old, new).map(|(reason, text)| format!("{reason}: {text}"));
+        let told = |old, new| news(old, new, Timestamp::UNIX_EPOCH).map(|(reason, text)| format!("{reason}: {text}"));
         assert_eq!(told(None, Some(&bad)).as_deref(), Some("RegisteredNode: event: Registered Node n in Controller"));
         assert_eq!(told(Some(&good), Some(&bad)).as_deref(), Some("NodeNotReady: status is now: NodeNotReady"));
         assert_eq!(told(Some(&bad), Some(&good)), None);
+        let mut made = good.clone();
+        made.metadata.creation_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        let is_told = |millis| news(None, Some(&made), Timestamp::from_millisecond(millis).expect("in range")).is_some();
+        assert_eq!((is_told(999), is_told(1000)), (true, false));
         assert_eq!(told(Some(&good), None).as_deref(), Some("RemovingNode: event: Removing Node n from Controller"));
     }
 

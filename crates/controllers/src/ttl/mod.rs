@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::core::v1::Node;
 use api::volumes::annotation;
+use client::limit::TokenBucket;
 use client::{Api, Client, Delta, Informer, WorkQueue};
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
@@ -17,6 +18,8 @@ const ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
 /// From so many nodes, up to so many, so many seconds. The steps overlap, so that a cluster at an edge does not go to and fro.
 const STEPS: [(usize, usize, u32); 6] =
     [(0, 100, 0), (90, 500, 15), (450, 1000, 30), (900, 2000, 60), (1800, 10_000, 300), (9000, usize::MAX, 600)];
+/// Nodes a second. It is only a hint, and when thousands come there are pods that wait for them. Upstream's client allows 20.
+const RATE: u32 = 100;
 
 #[derive(Debug, Default)]
 struct Size {
@@ -44,11 +47,13 @@ pub struct Ttl {
     nodes: Informer<Node>,
     client: Client,
     size: Arc<Mutex<Size>>,
+    pace: Mutex<TokenBucket>,
 }
 
 impl Ttl {
     pub fn new(context: &Context) -> Self {
-        Self { nodes: context.informer(), client: context.client("ttl-controller"), size: Arc::default() }
+        let pace = Mutex::new(TokenBucket::new(f64::from(RATE), RATE, base::clock::monotonic()));
+        Self { nodes: context.informer(), client: context.client("ttl-controller"), size: Arc::default(), pace }
     }
 }
 
@@ -82,6 +87,8 @@ impl Controller for Ttl {
         if self.nodes.get(None, name).is_none_or(is_told) {
             return Ok(Next::Done);
         }
+        let wait = self.pace.lock().reserve(base::clock::monotonic());
+        tokio::time::sleep(wait).await;
         let patch = json!({"metadata": {"annotations": {ANNOTATION: seconds}}});
         match Api::<Node>::all(self.client.clone())
             .patch_briefly(name, &PatchParams::default(), &Patch::Merge(&patch))

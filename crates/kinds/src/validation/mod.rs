@@ -55,7 +55,9 @@ pub fn changed(row: &dyn Row, part: &str, object: &dyn Object, old: &dyn Object,
             row.validate_update(object, old, errors);
         }
         "status" => row.validate_status_update(object, old, errors),
-        // These change what an update may not (a binding the node's name, a resize the resources): the object must be right, not the change.
+        // It gives the node's name and nothing else of the spec.
+        "binding" => row.validate_part(object, part, old, errors),
+        // These change what an update may not (a resize the resources): the object must be right, not the change.
         part => {
             row.validate_again(object, old, errors);
             row.validate_part(object, part, old, errors);

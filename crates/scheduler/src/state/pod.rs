@@ -45,7 +45,7 @@ pub struct PodInfo {
     /// What it says about other pods.
     pub between: Option<Box<Between>>,
     pub spread: Vec<Spread>,
-    pub images: Vec<String>,
+    pub images: Box<[String]>,
     /// Names of the claims that it mounts; true for one that is made for this pod alone.
     pub claims: Vec<(String, bool)>,
 }

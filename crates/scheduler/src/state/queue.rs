@@ -150,6 +150,10 @@ impl Queue {
 
     fn take(&mut self, uid: &str) -> Option<Entry> {
         let entry = self.pods.remove(uid)?;
+        if self.pods.is_empty() {
+            // After a burst.
+            self.pods.shrink_to(1024);
+        }
         if let Place::Unschedulable(_) = entry.place {
             for plugin in plugins(&entry.queued) {
                 if let Some(pods) = self.waiting.get_mut(plugin) {

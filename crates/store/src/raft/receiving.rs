@@ -182,7 +182,7 @@ impl Receiver {
             }),
         )?;
         let loaded = Loaded { saved, versions: vec![versions.in_order()] };
-        match recovery::restore(&mut checkpoint, Some(loaded), self.options.value_cache_bytes, self.shared.now_ms()) {
+        match recovery::restore(&mut checkpoint, Some(loaded), &self.options, self.shared.now_ms()) {
             Ok(state) => Ok((message, Staged { checkpoint, meta, state })),
             Err(error) => {
                 checkpoint.abandon();

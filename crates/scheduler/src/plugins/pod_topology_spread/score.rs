@@ -32,8 +32,9 @@ pub(super) fn spread(pod: &PodInfo, wishes: &[Spread], all_labels: bool, nodes: 
             (pods, scored.iter().filter(|is_in| **is_in).count())
         } else {
             let mut by_value = vec![0; values.limit()];
+            let all_count = !(wish.honors_taints || wish.honors_affinity && pod.affinity.is_required());
             for (node, count) in counted.filter(|(node, _)| is_in(cluster, *node)) {
-                if let Some(value) = values.of(node).filter(|_| counts(wish, pod, cluster.at(node))) {
+                if let Some(value) = values.of(node).filter(|_| all_count || counts(wish, pod, cluster.at(node))) {
                     by_value[value] += count;
                 }
             }

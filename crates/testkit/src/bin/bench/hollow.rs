@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::{Cluster, wait};
 
@@ -52,12 +53,19 @@ pub fn run(binary: &Path, part: usize) -> Result<()> {
     cluster.kubectl(&["scale", "deployment", "many", &format!("--replicas={all}")])?;
     running(&cluster, "many", all)?;
     quiet(&cluster, &hollow, &format!("{nodes} nodes, {all} pods"))?;
+    cluster.kubectl(&["create", "namespace", "proof"])?;
+    cluster.kubectl(&["create", "--namespace=proof", "deployment", "proof", "--image=any/image", "--replicas=0"])?;
     let before = revisions(&cluster)?;
     let started = wait::now();
     cluster.down_keeping_data()?;
     cluster.start(&[])?;
-    running(&cluster, "many", all)?;
-    report(&format!("restart with {all} pods until all is in sync"), started.elapsed().as_secs_f64(), "s", 2.0, false);
+    // Whoever makes a pod and whoever binds it know all the others first.
+    cluster.kubectl(&["scale", "--namespace=proof", "deployment/proof", "--replicas=1"])?;
+    wait::until(Duration::from_secs(60), "a new pod is bound", || {
+        let node = cluster.jsonpath(&["pods", "--namespace=proof"], "{.items[*].spec.nodeName}")?;
+        if node.is_empty() { bail!("it has no node") } else { Ok(()) }
+    })?;
+    report(&format!("restart with {all} pods until a new one is bound"), started.elapsed().as_secs_f64(), "s", 2.0, false);
     std::thread::sleep(Duration::from_secs(5));
     let changed = revisions(&cluster)?.iter().filter(|revision| !before.contains(*revision)).count();
     report("objects of the workload that the restart wrote", changed as f64, "", 0.0, false);
@@ -124,5 +132,13 @@ fn quiet(cluster: &Cluster, hollow: &Running, size: &str) -> Result<()> {
     ensure!(memory > 0, "the processes have ended");
     report(&format!("{size}: memory of everything"), memory as f64 / 1024.0, "MB", 400.0, false);
     report("the same: processor time with all heartbeats", used as f64 / seconds as f64, "% core", 10.0, false);
+    // Not for so long that a node is taken for dead.
+    let signal = |signal| kill_process(Pid::from_raw(hollow.pid()).context("a process has a number")?, signal).context("a signal");
+    signal(Signal::STOP)?;
+    let (before, seconds) = (ticks()?, 15);
+    std::thread::sleep(Duration::from_secs(seconds));
+    let used = ticks()? - before;
+    signal(Signal::CONT)?;
+    report("the same: processor time beside the heartbeats", used as f64 / seconds as f64, "% core", 3.0, false);
     Ok(())
 }

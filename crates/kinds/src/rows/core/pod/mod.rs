@@ -129,6 +129,10 @@ impl Kind for Pod {
         match part {
             "ephemeralcontainers" => update::validate_ephemeral_containers(self, old, errors),
             "resize" => update::validate_resize(self, old, errors),
+            "binding" => {
+                let node = self.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+                crate::validation::optional_text(errors, &api::Path::new("spec").child("nodeName"), node, api::names::dns_subdomain);
+            }
             _ => {}
         }
     }
