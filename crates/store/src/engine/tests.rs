@@ -112,6 +112,22 @@ async fn a_burst_does_not_fill_the_memory() {
     engine.close().await.unwrap();
 }
 
+#[tokio::test]
+async fn under_a_cache_few_saved_values_stay_and_all_can_be_read() {
+    let (dir, tasks) = (tempfile::tempdir().unwrap(), base::Tasks::new());
+    let engine = Engine::open(dir.path(), EngineOptions::under_cache(), &tasks).unwrap();
+    let value = "x".repeat(100_000);
+    for n in 0..60 {
+        engine.put(put(&format!("/{n:02}"), &value)).await.unwrap();
+    }
+    drop(engine.snapshot().await.unwrap());
+    let bytes = engine.shared().state.read().index.shelf.residents.size_bytes();
+    assert!(bytes <= 2 << 20, "{bytes}");
+    let found = engine.range(RangeRequest::new(KeyRange::prefix("/"))).await.unwrap();
+    assert_eq!(found.kvs.iter().filter(|kv| kv.value == value).count(), 60);
+    engine.close().await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_long_lease_does_not_start_anew_with_the_store() {
     let tasks = base::Tasks::new();
