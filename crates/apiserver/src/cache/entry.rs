@@ -14,7 +14,7 @@ use super::texts::Texts;
 /// The fields of a resource that selectors may name, beside name and namespace.
 pub type FieldNames = Arc<[&'static str]>;
 
-/// `resourceVersion`, which is not at rest, is spliced in when they are sent.
+/// `resourceVersion`, which is not at rest, is spliced into the bytes when they are sent.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// `ns/name` or `name`: the store's key below the collection's prefix.

@@ -1,3 +1,5 @@
+//! What is kept of pods, and what they share.
+
 use std::sync::Arc;
 
 use serde_json::json;
