@@ -1,13 +1,12 @@
 //! AlwaysAdmit does nothing, AlwaysDeny refuses every write: for those who test other parts (plugin/pkg/admission/admit and deny).
 
 use api::StatusError;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Plugin, forbid};
 
 pub struct AlwaysAdmit;
 
-#[async_trait]
 impl Plugin for AlwaysAdmit {
     fn name(&self) -> &'static str {
         "AlwaysAdmit"
@@ -16,13 +15,12 @@ impl Plugin for AlwaysAdmit {
 
 pub struct AlwaysDeny;
 
-#[async_trait]
 impl Plugin for AlwaysDeny {
     fn name(&self) -> &'static str {
         "AlwaysDeny"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        Err(forbid(request, "admission control is denying all modifications"))
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move { Err(forbid(request, "admission control is denying all modifications")) })
     }
 }

@@ -3,7 +3,7 @@
 
 use api::core::v1::{Pod, PodSpec};
 use api::{FieldErrors, Path, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid};
 
@@ -56,31 +56,34 @@ fn concerns(request: &AdmissionRequest<'_>) -> bool {
     request.writes_pod() && (request.operation == Operation::Create || brings_images())
 }
 
-#[async_trait]
 impl Plugin for AlwaysPullImages {
     fn name(&self) -> &'static str {
         "AlwaysPullImages"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if concerns(request)
-            && let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut())
-        {
-            set(spec);
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if concerns(request)
+                && let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut())
+            {
+                set(spec);
+            }
+            Ok(())
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !concerns(request) {
-            return Ok(());
-        }
-        let mut errors = FieldErrors::default();
-        if let Some(spec) = request.get::<Pod>().and_then(|pod| pod.spec.as_ref()) {
-            for (path, policy) in policies(spec).iter().filter(|(_, policy)| policy.is_none_or(|policy| policy != ALWAYS)) {
-                errors.not_supported(path, policy.map_or("", String::as_str), &[ALWAYS]);
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !concerns(request) {
+                return Ok(());
             }
-        }
-        errors.0.first().map_or(Ok(()), |error| Err(forbid(request, error.to_string())))
+            let mut errors = FieldErrors::default();
+            if let Some(spec) = request.get::<Pod>().and_then(|pod| pod.spec.as_ref()) {
+                for (path, policy) in policies(spec).iter().filter(|(_, policy)| policy.is_none_or(|policy| policy != ALWAYS)) {
+                    errors.not_supported(path, policy.map_or("", String::as_str), &[ALWAYS]);
+                }
+            }
+            errors.0.first().map_or(Ok(()), |error| Err(forbid(request, error.to_string())))
+        })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
 use api::meta::v1::Time;
 use api::{FieldErrors, Path, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid};
 use crate::auth::{Attributes, Authorizer};
@@ -66,7 +66,6 @@ fn is_request(request: &AdmissionRequest<'_>, operation: Operation, subresource:
         && request.subresource == subresource
 }
 
-#[async_trait]
 impl Plugin for CertificateApproval {
     fn name(&self) -> &'static str {
         "CertificateApproval"
@@ -76,20 +75,21 @@ impl Plugin for CertificateApproval {
         Some(GROUP)
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !is_request(request, Operation::Update, "approval") {
-            return Ok(());
-        }
-        let Some(csr) = request.old::<CertificateSigningRequest>() else { return Ok(()) };
-        let signer = &csr.spec.signer_name;
-        if may(self.authorizer.as_ref(), request, "approve", signer).await {
-            return Ok(());
-        }
-        Err(forbid(request, format!("user not permitted to approve requests with signerName {signer:?}")))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !is_request(request, Operation::Update, "approval") {
+                return Ok(());
+            }
+            let Some(csr) = request.old::<CertificateSigningRequest>() else { return Ok(()) };
+            let signer = &csr.spec.signer_name;
+            if may(self.authorizer.as_ref(), request, "approve", signer).await {
+                return Ok(());
+            }
+            Err(forbid(request, format!("user not permitted to approve requests with signerName {signer:?}")))
+        })
     }
 }
 
-#[async_trait]
 impl Plugin for CertificateSigning {
     fn name(&self) -> &'static str {
         "CertificateSigning"
@@ -99,26 +99,27 @@ impl Plugin for CertificateSigning {
         Some(GROUP)
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !is_request(request, Operation::Update, "status") {
-            return Ok(());
-        }
-        let (Some(old), Some(new)) = (request.old::<CertificateSigningRequest>(), request.get::<CertificateSigningRequest>()) else {
-            return Ok(());
-        };
-        let of = |csr: &CertificateSigningRequest| {
-            let status = csr.status.clone().unwrap_or_default();
-            (status.certificate, status.conditions.unwrap_or_default())
-        };
-        let signer = &old.spec.signer_name;
-        if of(old) == of(new) || may(self.authorizer.as_ref(), request, "sign", signer).await {
-            return Ok(());
-        }
-        Err(forbid(request, format!("user not permitted to sign requests with signerName {signer:?}")))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !is_request(request, Operation::Update, "status") {
+                return Ok(());
+            }
+            let (Some(old), Some(new)) = (request.old::<CertificateSigningRequest>(), request.get::<CertificateSigningRequest>()) else {
+                return Ok(());
+            };
+            let of = |csr: &CertificateSigningRequest| {
+                let status = csr.status.clone().unwrap_or_default();
+                (status.certificate, status.conditions.unwrap_or_default())
+            };
+            let signer = &old.spec.signer_name;
+            if of(old) == of(new) || may(self.authorizer.as_ref(), request, "sign", signer).await {
+                return Ok(());
+            }
+            Err(forbid(request, format!("user not permitted to sign requests with signerName {signer:?}")))
+        })
     }
 }
 
-#[async_trait]
 impl Plugin for ClusterTrustBundleAttest {
     fn name(&self) -> &'static str {
         "ClusterTrustBundleAttest"
@@ -128,24 +129,25 @@ impl Plugin for ClusterTrustBundleAttest {
         Some(GROUP)
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let writes = matches!(request.operation, Operation::Create | Operation::Update);
-        if !writes || !request.is(GROUP, "clustertrustbundles") {
-            return Ok(());
-        }
-        let value = |object: Option<&dyn kinds::Object>| object.map(kinds::Object::to_value).unwrap_or_default();
-        let (new, old) = (value(request.new_object()), value(request.old_object()));
-        let signer = new["spec"]["signerName"].as_str().unwrap_or_default();
-        if signer.is_empty() || new["spec"] == old["spec"] || may(self.authorizer.as_ref(), request, "attest", signer).await {
-            return Ok(());
-        }
-        Err(forbid(request, format!("user not permitted to attest for signerName {signer:?}")))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let writes = matches!(request.operation, Operation::Create | Operation::Update);
+            if !writes || !request.is(GROUP, "clustertrustbundles") {
+                return Ok(());
+            }
+            let value = |object: Option<&dyn kinds::Object>| object.map(kinds::Object::to_value).unwrap_or_default();
+            let (new, old) = (value(request.new_object()), value(request.old_object()));
+            let signer = new["spec"]["signerName"].as_str().unwrap_or_default();
+            if signer.is_empty() || new["spec"] == old["spec"] || may(self.authorizer.as_ref(), request, "attest", signer).await {
+                return Ok(());
+            }
+            Err(forbid(request, format!("user not permitted to attest for signerName {signer:?}")))
+        })
     }
 }
 
 pub struct CertificateSubjectRestriction;
 
-#[async_trait]
 impl Plugin for CertificateSubjectRestriction {
     fn name(&self) -> &'static str {
         "CertificateSubjectRestriction"
@@ -155,28 +157,29 @@ impl Plugin for CertificateSubjectRestriction {
         Some(GROUP)
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !is_request(request, Operation::Create, "") {
-            return Ok(());
-        }
-        let Some(csr) = request.get::<CertificateSigningRequest>() else { return Ok(()) };
-        if csr.spec.signer_name != "kubernetes.io/kube-apiserver-client" {
-            return Ok(());
-        }
-        match subject(&csr.spec.request.0) {
-            Err(cause) => Err(forbid(request, format!("failed to parse CSR: {cause}"))),
-            Ok((_, groups)) if groups.iter().any(|g| g == "system:masters") => {
-                Err(forbid(request, "use of kubernetes.io/kube-apiserver-client signer with system:masters group is not allowed"))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !is_request(request, Operation::Create, "") {
+                return Ok(());
             }
-            Ok(_) => Ok(()),
-        }
+            let Some(csr) = request.get::<CertificateSigningRequest>() else { return Ok(()) };
+            if csr.spec.signer_name != "kubernetes.io/kube-apiserver-client" {
+                return Ok(());
+            }
+            match subject(&csr.spec.request.0) {
+                Err(cause) => Err(forbid(request, format!("failed to parse CSR: {cause}"))),
+                Ok((_, groups)) if groups.iter().any(|g| g == "system:masters") => {
+                    Err(forbid(request, "use of kubernetes.io/kube-apiserver-client signer with system:masters group is not allowed"))
+                }
+                Ok(_) => Ok(()),
+            }
+        })
     }
 }
 
 /// Writes who asks into a new CertificateSigningRequest, and when it was decided. Always on: approvers and the cleaner rely on it.
 pub struct Requester;
 
-#[async_trait]
 impl Plugin for Requester {
     fn name(&self) -> &'static str {
         "CertificateSigningRequestRequester"
@@ -186,41 +189,45 @@ impl Plugin for Requester {
         Some(GROUP)
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if is_request(request, Operation::Update, "approval") || is_request(request, Operation::Update, "status") {
-            let old = request
-                .old::<CertificateSigningRequest>()
-                .and_then(|csr| csr.status.clone())
-                .and_then(|status| status.conditions)
-                .unwrap_or_default();
-            if let Some(new) = request.get_mut::<CertificateSigningRequest>().and_then(|csr| csr.status.as_mut()?.conditions.as_mut()) {
-                date(new, &old, base::clock::now());
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if is_request(request, Operation::Update, "approval") || is_request(request, Operation::Update, "status") {
+                let old = request
+                    .old::<CertificateSigningRequest>()
+                    .and_then(|csr| csr.status.clone())
+                    .and_then(|status| status.conditions)
+                    .unwrap_or_default();
+                if let Some(new) = request.get_mut::<CertificateSigningRequest>().and_then(|csr| csr.status.as_mut()?.conditions.as_mut()) {
+                    date(new, &old, base::clock::now());
+                }
+                return Ok(());
             }
-            return Ok(());
-        }
-        if !is_request(request, Operation::Create, "") {
-            return Ok(());
-        }
-        let user = request.user;
-        let Some(csr) = request.get_mut::<CertificateSigningRequest>() else { return Ok(()) };
-        csr.spec.username = Some(user.name.clone());
-        csr.spec.uid = Some(user.uid.clone()).filter(|uid| !uid.is_empty());
-        csr.spec.groups = Some(user.groups.clone());
-        csr.spec.extra = Some(user.extra.clone()).filter(|extra| !extra.is_empty());
-        Ok(())
+            if !is_request(request, Operation::Create, "") {
+                return Ok(());
+            }
+            let user = request.user;
+            let Some(csr) = request.get_mut::<CertificateSigningRequest>() else { return Ok(()) };
+            csr.spec.username = Some(user.name.clone());
+            csr.spec.uid = Some(user.uid.clone()).filter(|uid| !uid.is_empty());
+            csr.spec.groups = Some(user.groups.clone());
+            csr.spec.extra = Some(user.extra.clone()).filter(|extra| !extra.is_empty());
+            Ok(())
+        })
     }
     /// Nobody can sign what cannot be read, or what somebody without the key asks for.
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !is_request(request, Operation::Create, "") {
-            return Ok(());
-        }
-        let Some(csr) = request.get::<CertificateSigningRequest>() else { return Ok(()) };
-        let pem = &csr.spec.request;
-        let Err(cause) = pki::Request::from_pem(&pem.0).and_then(|request| request.check_signature()) else { return Ok(()) };
-        let mut errors = FieldErrors::default();
-        errors.invalid(&Path::new("spec").child("request"), &kinds::validation::shown(pem), &cause.to_string());
-        let name = csr.metadata.name.as_deref().unwrap_or_default();
-        Err(StatusError::invalid(GROUP, "CertificateSigningRequest", name, &errors))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !is_request(request, Operation::Create, "") {
+                return Ok(());
+            }
+            let Some(csr) = request.get::<CertificateSigningRequest>() else { return Ok(()) };
+            let pem = &csr.spec.request;
+            let Err(cause) = pki::Request::from_pem(&pem.0).and_then(|request| request.check_signature()) else { return Ok(()) };
+            let mut errors = FieldErrors::default();
+            errors.invalid(&Path::new("spec").child("request"), &kinds::validation::shown(pem), &cause.to_string());
+            let name = csr.metadata.name.as_deref().unwrap_or_default();
+            Err(StatusError::invalid(GROUP, "CertificateSigningRequest", name, &errors))
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use api::StatusError;
 use api::core::v1::{Pod, Toleration};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin};
 
@@ -27,7 +27,6 @@ fn tolerate(tolerations: &mut Vec<Toleration>, key: &str, seconds: i64) {
     }
 }
 
-#[async_trait]
 impl Plugin for DefaultTolerationSeconds {
     fn name(&self) -> &'static str {
         "DefaultTolerationSeconds"
@@ -37,15 +36,17 @@ impl Plugin for DefaultTolerationSeconds {
         &["pods"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !matches!(request.operation, Operation::Create | Operation::Update) || !request.is("", "pods") {
-            return Ok(());
-        }
-        let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) else { return Ok(()) };
-        let tolerations = spec.tolerations.get_or_insert_default();
-        tolerate(tolerations, "node.kubernetes.io/not-ready", self.not_ready_seconds);
-        tolerate(tolerations, "node.kubernetes.io/unreachable", self.unreachable_seconds);
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !matches!(request.operation, Operation::Create | Operation::Update) || !request.is("", "pods") {
+                return Ok(());
+            }
+            let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) else { return Ok(()) };
+            let tolerations = spec.tolerations.get_or_insert_default();
+            tolerate(tolerations, "node.kubernetes.io/not-ready", self.not_ready_seconds);
+            tolerate(tolerations, "node.kubernetes.io/unreachable", self.unreachable_seconds);
+            Ok(())
+        })
     }
 }
 

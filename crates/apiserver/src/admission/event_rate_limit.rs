@@ -2,7 +2,7 @@
 
 use api::core::v1::Event;
 use api::{Reason, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 use client::limit::TokenBucket;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -117,30 +117,31 @@ fn key(per: Per, request: &AdmissionRequest<'_>) -> String {
     }
 }
 
-#[async_trait]
 impl Plugin for EventRateLimit {
     fn name(&self) -> &'static str {
         "EventRateLimit"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let is_write = matches!(request.operation, Operation::Create | Operation::Update);
-        if !is_write || !request.is("", "events") || request.dry_run {
-            return Ok(());
-        }
-        let now = base::clock::monotonic();
-        let mut reached = Vec::new();
-        for keeper in &self.keepers {
-            let key = key(keeper.limit.per, request);
-            if !keeper.allows(&key, now) {
-                reached.push(format!("limit reached on type {:?} for key {key}", keeper.limit.per));
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let is_write = matches!(request.operation, Operation::Create | Operation::Update);
+            if !is_write || !request.is("", "events") || request.dry_run {
+                return Ok(());
             }
-        }
-        match reached.as_slice() {
-            [] => Ok(()),
-            [one] => Err(StatusError::new(Reason::TooManyRequests, one)),
-            more => Err(StatusError::new(Reason::TooManyRequests, format!("[{}]", more.join(", ")))),
-        }
+            let now = base::clock::monotonic();
+            let mut reached = Vec::new();
+            for keeper in &self.keepers {
+                let key = key(keeper.limit.per, request);
+                if !keeper.allows(&key, now) {
+                    reached.push(format!("limit reached on type {:?} for key {key}", keeper.limit.per));
+                }
+            }
+            match reached.as_slice() {
+                [] => Ok(()),
+                [one] => Err(StatusError::new(Reason::TooManyRequests, one)),
+                more => Err(StatusError::new(Reason::TooManyRequests, format!("[{}]", more.join(", ")))),
+            }
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use api::StatusError;
 use api::core::v1::{Pod, PodSpec, Toleration};
-use async_trait::async_trait;
+use base::Boxed;
 use kinds::validation::resources::is_extended;
 
 use super::{AdmissionRequest, Plugin};
@@ -26,19 +26,20 @@ fn tolerate(spec: &mut PodSpec) {
     }
 }
 
-#[async_trait]
 impl Plugin for ExtendedResourceToleration {
     fn name(&self) -> &'static str {
         "ExtendedResourceToleration"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.writes_pod()
-            && let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut())
-        {
-            tolerate(spec);
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.writes_pod()
+                && let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut())
+            {
+                tolerate(spec);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 
 use api::StatusError;
 use api::core::v1::Service;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Plugin, forbid};
 
@@ -13,21 +13,22 @@ fn addresses(service: Option<&Service>) -> Vec<String> {
     service.and_then(|s| s.spec.as_ref()).and_then(|spec| spec.external_ips.clone()).unwrap_or_default()
 }
 
-#[async_trait]
 impl Plugin for DenyServiceExternalIPs {
     fn name(&self) -> &'static str {
         "DenyServiceExternalIPs"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !request.is("", "services") {
-            return Ok(());
-        }
-        // What a Service has already it may keep.
-        let known = addresses(request.old());
-        if addresses(request.get()).iter().all(|address| known.contains(address)) {
-            return Ok(());
-        }
-        Err(forbid(request, "Use of external IPs is denied by admission control"))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !request.is("", "services") {
+                return Ok(());
+            }
+            // What a Service has already it may keep.
+            let known = addresses(request.old());
+            if addresses(request.get()).iter().all(|address| known.contains(address)) {
+                return Ok(());
+            }
+            Err(forbid(request, "Use of external IPs is denied by admission control"))
+        })
     }
 }

@@ -4,7 +4,7 @@
 use api::StatusError;
 use api::features::Features;
 use api::scheduling::v1alpha2::{PodGroup, PodGroupResourceClaim, PodGroupSchedulingConstraints, Workload};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin};
 
@@ -67,7 +67,6 @@ impl Gated {
     }
 }
 
-#[async_trait]
 impl Plugin for Gated {
     fn name(&self) -> &'static str {
         "Gated"
@@ -77,21 +76,23 @@ impl Plugin for Gated {
         Some("scheduling.k8s.io")
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || request.info.group != "scheduling.k8s.io" || !request.subresource.is_empty() {
-            return Ok(());
-        }
-        let mut told = Vec::new();
-        if let Some(group) = request.get_mut::<PodGroup>() {
-            self.drop_fields("spec", fields!(group.spec), &mut told);
-        }
-        if let Some(workload) = request.get_mut::<Workload>() {
-            for (index, template) in workload.spec.pod_group_templates.iter_mut().enumerate() {
-                self.drop_fields(&format!("spec.podGroupTemplates[{index}]"), fields!(template), &mut told);
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || request.info.group != "scheduling.k8s.io" || !request.subresource.is_empty() {
+                return Ok(());
             }
-        }
-        request.record.warn(told);
-        Ok(())
+            let mut told = Vec::new();
+            if let Some(group) = request.get_mut::<PodGroup>() {
+                self.drop_fields("spec", fields!(group.spec), &mut told);
+            }
+            if let Some(workload) = request.get_mut::<Workload>() {
+                for (index, template) in workload.spec.pod_group_templates.iter_mut().enumerate() {
+                    self.drop_fields(&format!("spec.podGroupTemplates[{index}]"), fields!(template), &mut told);
+                }
+            }
+            request.record.warn(told);
+            Ok(())
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::StatusError;
 use api::core::v1::Pod;
-use async_trait::async_trait;
+use base::Boxed;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -110,38 +110,39 @@ fn review(pod: &Pod, namespace: &str, with_all: bool) -> Value {
         "spec": {"containers": containers, "annotations": annotations(pod), "namespace": namespace}})
 }
 
-#[async_trait]
 impl Plugin for ImagePolicyWebhook {
     fn name(&self) -> &'static str {
         "ImagePolicyWebhook"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let is_pod = request.info.group.is_empty() && request.info.resource == "pods";
-        let is_write = matches!(request.operation, Operation::Create | Operation::Update);
-        if !is_pod || !is_write || !matches!(request.subresource, "" | "ephemeralcontainers") {
-            return Ok(());
-        }
-        let Some(pod) = request.get::<Pod>() else { return Ok(()) };
-        let review = review(pod, request.namespace, request.subresource.is_empty());
-        let key = review["spec"].to_string();
-        let verdict = match self.known.get(&key) {
-            Some(verdict) => verdict,
-            None => match self.ask(&review).await {
-                Ok(verdict) => {
-                    let time = if verdict.is_ok() { self.allowed } else { self.denied };
-                    self.known.put(key, verdict.clone(), time);
-                    verdict
-                }
-                Err(error) if self.default_allow => {
-                    tracing::warn!(error, "the webhook for images does not answer: they are allowed");
-                    request.record.annotate("imagepolicywebhook.image-policy.k8s.io/failed-open", "true");
-                    Ok(())
-                }
-                Err(error) => Err(error),
-            },
-        };
-        verdict.map_err(|cause| forbid(request, cause))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let is_pod = request.info.group.is_empty() && request.info.resource == "pods";
+            let is_write = matches!(request.operation, Operation::Create | Operation::Update);
+            if !is_pod || !is_write || !matches!(request.subresource, "" | "ephemeralcontainers") {
+                return Ok(());
+            }
+            let Some(pod) = request.get::<Pod>() else { return Ok(()) };
+            let review = review(pod, request.namespace, request.subresource.is_empty());
+            let key = review["spec"].to_string();
+            let verdict = match self.known.get(&key) {
+                Some(verdict) => verdict,
+                None => match self.ask(&review).await {
+                    Ok(verdict) => {
+                        let time = if verdict.is_ok() { self.allowed } else { self.denied };
+                        self.known.put(key, verdict.clone(), time);
+                        verdict
+                    }
+                    Err(error) if self.default_allow => {
+                        tracing::warn!(error, "the webhook for images does not answer: they are allowed");
+                        request.record.annotate("imagepolicywebhook.image-policy.k8s.io/failed-open", "true");
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                },
+            };
+            verdict.map_err(|cause| forbid(request, cause))
+        })
     }
 }
 

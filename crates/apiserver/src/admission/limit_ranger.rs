@@ -7,7 +7,7 @@ use api::core::v1::{Container, LimitRange, LimitRangeItem, PersistentVolumeClaim
 use api::quantity::{Amount, parse};
 use api::quota::{self, Usage};
 use api::{Quantity, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid};
 use crate::Objects;
@@ -175,37 +175,40 @@ fn refuse(request: &AdmissionRequest<'_>, errors: Vec<String>) -> Result<(), Sta
     }
 }
 
-#[async_trait]
 impl Plugin for LimitRanger {
     fn name(&self) -> &'static str {
         "LimitRanger"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation == Operation::Create && request.is("", "pods") {
-            let items = self.items(request.namespace);
-            if let Some(pod) = request.get_mut::<Pod>().filter(|_| !items.is_empty()) {
-                default_pod(pod, &items);
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation == Operation::Create && request.is("", "pods") {
+                let items = self.items(request.namespace);
+                if let Some(pod) = request.get_mut::<Pod>().filter(|_| !items.is_empty()) {
+                    default_pod(pod, &items);
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let is_pod = request.info.group.is_empty() && request.info.resource == "pods";
-        let is_new = request.operation == Operation::Create && request.subresource.is_empty();
-        if is_pod && (is_new || (request.operation == Operation::Update && request.subresource == "resize")) {
-            let items = self.items(request.namespace);
-            let errors = request.get::<Pod>().map(|pod| check_pod(pod, &items)).unwrap_or_default();
-            return refuse(request, errors);
-        }
-        let writes = matches!(request.operation, Operation::Create | Operation::Update);
-        if writes && request.is("", "persistentvolumeclaims") {
-            let items = self.items(request.namespace);
-            let errors = request.get::<PersistentVolumeClaim>().map(|claim| check_claim(claim, &items)).unwrap_or_default();
-            return refuse(request, errors);
-        }
-        Ok(())
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let is_pod = request.info.group.is_empty() && request.info.resource == "pods";
+            let is_new = request.operation == Operation::Create && request.subresource.is_empty();
+            if is_pod && (is_new || (request.operation == Operation::Update && request.subresource == "resize")) {
+                let items = self.items(request.namespace);
+                let errors = request.get::<Pod>().map(|pod| check_pod(pod, &items)).unwrap_or_default();
+                return refuse(request, errors);
+            }
+            let writes = matches!(request.operation, Operation::Create | Operation::Update);
+            if writes && request.is("", "persistentvolumeclaims") {
+                let items = self.items(request.namespace);
+                let errors = request.get::<PersistentVolumeClaim>().map(|claim| check_claim(claim, &items)).unwrap_or_default();
+                return refuse(request, errors);
+            }
+            Ok(())
+        })
     }
 }
 

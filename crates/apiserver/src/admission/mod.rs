@@ -45,7 +45,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api::StatusError;
 use api::features::Features;
 use api::meta::v1::ObjectMeta;
-use async_trait::async_trait;
+use base::Boxed;
 use kinds::Object;
 use tokio::time::Instant;
 
@@ -62,7 +62,6 @@ pub use rounds::Rounds;
 
 pub use crate::record::Record;
 
-#[async_trait]
 pub trait Plugin: Send + Sync {
     /// Upstream's name: `NamespaceLifecycle`.
     fn name(&self) -> &'static str;
@@ -80,14 +79,18 @@ pub trait Plugin: Send + Sync {
     /// Called once at start: for plugins that write other objects. `client` acts as `system:apiserver`.
     fn connect(&self, _client: &kube::Client, _tasks: &base::Tasks) {}
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        request.was_in_vain = true;
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            request.was_in_vain = true;
+            Ok(())
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        request.was_in_vain = true;
-        Ok(())
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            request.was_in_vain = true;
+            Ok(())
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use api::StatusError;
 use api::core::v1::Namespace;
 use api::meta::v1::ObjectMeta;
-use async_trait::async_trait;
+use base::Boxed;
 use kube::api::{Api, PostParams};
 
 use super::{AdmissionRequest, Operation, Plugin};
@@ -36,17 +36,18 @@ impl NamespaceExists {
     }
 }
 
-#[async_trait]
 impl Plugin for NamespaceExists {
     fn name(&self) -> &'static str {
         "NamespaceExists"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Connect && is_within(request) {
-            find(&self.objects, request.namespace).await?;
-        }
-        Ok(())
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Connect && is_within(request) {
+                find(&self.objects, request.namespace).await?;
+            }
+            Ok(())
+        })
     }
 }
 
@@ -61,7 +62,6 @@ impl NamespaceAutoProvision {
     }
 }
 
-#[async_trait]
 impl Plugin for NamespaceAutoProvision {
     fn name(&self) -> &'static str {
         "NamespaceAutoProvision"
@@ -72,19 +72,21 @@ impl Plugin for NamespaceAutoProvision {
         _ = self.client.set(client.clone());
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || request.dry_run || !is_within(request) {
-            return Ok(());
-        }
-        let Some(client) = self.client.get().filter(|_| self.objects.get::<Namespace>(None, request.namespace).is_none()) else {
-            return Ok(());
-        };
-        let metadata = ObjectMeta { name: Some(request.namespace.to_owned()), ..ObjectMeta::default() };
-        let made = Api::all(client.clone()).create(&PostParams::default(), &Namespace { metadata, ..Namespace::default() }).await;
-        match made {
-            Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
-            Err(error) => Err(StatusError::internal(error)),
-            Ok(_) => Ok(()),
-        }
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || request.dry_run || !is_within(request) {
+                return Ok(());
+            }
+            let Some(client) = self.client.get().filter(|_| self.objects.get::<Namespace>(None, request.namespace).is_none()) else {
+                return Ok(());
+            };
+            let metadata = ObjectMeta { name: Some(request.namespace.to_owned()), ..ObjectMeta::default() };
+            let made = Api::all(client.clone()).create(&PostParams::default(), &Namespace { metadata, ..Namespace::default() }).await;
+            match made {
+                Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
+                Err(error) => Err(StatusError::internal(error)),
+                Ok(_) => Ok(()),
+            }
+        })
     }
 }

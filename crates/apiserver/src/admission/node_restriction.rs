@@ -10,7 +10,7 @@ use api::certificates::v1beta1::{PodCertificateRequest, PodCertificateRequestSpe
 use api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use api::resource::v1::ResourceSlice;
 use api::storage::v1::CSIDriver;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, certificates, forbid};
 use crate::Objects;
@@ -339,39 +339,42 @@ fn signing_request(node: &str, request: &AdmissionRequest<'_>) -> Checked {
     }
 }
 
-#[async_trait]
 impl Plugin for NodeRestriction {
     fn name(&self) -> &'static str {
         "NodeRestriction"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let Some(node) = node_name(request.user) else { return Ok(()) };
-        if request.operation == Operation::Connect {
-            return Ok(());
-        }
-        if node.is_empty() {
-            return Err(forbid(request, format!("could not determine node from user {:?}", request.user.name)));
-        }
-        match (request.info.group, request.info.resource) {
-            ("", "pods") => self.pod(node, request),
-            ("", "nodes") => node_object(node, request),
-            ("", "persistentvolumeclaims") => claim_status(node, request),
-            ("", "serviceaccounts") if request.subresource == "token" => self.token(node, request),
-            ("coordination.k8s.io", "leases") if request.namespace != "kube-node-lease" => {
-                Err(forbid(request, "can only access leases in the \"kube-node-lease\" system namespace"))
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let Some(node) = node_name(request.user) else { return Ok(()) };
+            if request.operation == Operation::Connect {
+                return Ok(());
             }
-            ("coordination.k8s.io", "leases") => {
-                same_name(node, request, "can only access node lease with the same name as the requesting node")
+            if node.is_empty() {
+                return Err(forbid(request, format!("could not determine node from user {:?}", request.user.name)));
             }
-            ("storage.k8s.io", "csinodes") => same_name(node, request, "can only access CSINode with the same name as the requesting node"),
-            ("resource.k8s.io", "resourceslices") => slice(node, request),
-            ("certificates.k8s.io", "certificatesigningrequests") => signing_request(node, request),
-            ("certificates.k8s.io", "podcertificaterequests") if request.operation == Operation::Create => {
-                self.pod_certificate(node, request)
+            match (request.info.group, request.info.resource) {
+                ("", "pods") => self.pod(node, request),
+                ("", "nodes") => node_object(node, request),
+                ("", "persistentvolumeclaims") => claim_status(node, request),
+                ("", "serviceaccounts") if request.subresource == "token" => self.token(node, request),
+                ("coordination.k8s.io", "leases") if request.namespace != "kube-node-lease" => {
+                    Err(forbid(request, "can only access leases in the \"kube-node-lease\" system namespace"))
+                }
+                ("coordination.k8s.io", "leases") => {
+                    same_name(node, request, "can only access node lease with the same name as the requesting node")
+                }
+                ("storage.k8s.io", "csinodes") => {
+                    same_name(node, request, "can only access CSINode with the same name as the requesting node")
+                }
+                ("resource.k8s.io", "resourceslices") => slice(node, request),
+                ("certificates.k8s.io", "certificatesigningrequests") => signing_request(node, request),
+                ("certificates.k8s.io", "podcertificaterequests") if request.operation == Operation::Create => {
+                    self.pod_certificate(node, request)
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
-        }
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::core::v1::Pod;
 use api::{Reason, StatusError, names};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid, namespaces};
 use crate::Objects;
@@ -72,31 +72,34 @@ impl PodNodeSelector {
     }
 }
 
-#[async_trait]
 impl Plugin for PodNodeSelector {
     fn name(&self) -> &'static str {
         "PodNodeSelector"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.writes_pod() {
-            return Ok(());
-        }
-        let selector = self.selector(request).await?;
-        if !selector.is_empty()
-            && let Some(pod) = request.get_mut::<Pod>()
-        {
-            pod.spec.get_or_insert_default().node_selector = Some(selector);
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.writes_pod() {
+                return Ok(());
+            }
+            let selector = self.selector(request).await?;
+            if !selector.is_empty()
+                && let Some(pod) = request.get_mut::<Pod>()
+            {
+                pod.spec.get_or_insert_default().node_selector = Some(selector);
+            }
+            Ok(())
+        })
     }
 
     /// Others may have changed the pod since.
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation == Operation::Create && request.writes_pod() {
-            self.selector(request).await?;
-        }
-        Ok(())
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation == Operation::Create && request.writes_pod() {
+                self.selector(request).await?;
+            }
+            Ok(())
+        })
     }
 }
 

@@ -2,14 +2,13 @@
 
 use api::StatusError;
 use api::scheduling::v1alpha2::PodGroup;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::storage::protect;
 use super::{AdmissionRequest, Operation, Plugin};
 
 pub struct PodGroupProtection;
 
-#[async_trait]
 impl Plugin for PodGroupProtection {
     fn name(&self) -> &'static str {
         "PodGroupProtection"
@@ -19,13 +18,15 @@ impl Plugin for PodGroupProtection {
         &["podgroups"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation == Operation::Create
-            && request.subresource.is_empty()
-            && let Some(group) = request.get_mut::<PodGroup>()
-        {
-            protect(&mut group.metadata, "scheduling.k8s.io/podgroup-protection");
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation == Operation::Create
+                && request.subresource.is_empty()
+                && let Some(group) = request.get_mut::<PodGroup>()
+            {
+                protect(&mut group.metadata, "scheduling.k8s.io/podgroup-protection");
+            }
+            Ok(())
+        })
     }
 }

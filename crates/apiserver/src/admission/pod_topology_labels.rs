@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::StatusError;
 use api::core::v1::{Binding, Node, Pod};
 use api::meta::v1::ObjectMeta;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin};
 use crate::Objects;
@@ -37,7 +37,6 @@ fn add(to: &mut ObjectMeta, of_node: &BTreeMap<String, String>) {
     }
 }
 
-#[async_trait]
 impl Plugin for PodTopologyLabels {
     fn name(&self) -> &'static str {
         "PodTopologyLabels"
@@ -47,21 +46,23 @@ impl Plugin for PodTopologyLabels {
         &["pods"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !self.is_on || request.operation != Operation::Create || !request.info.group.is_empty() || request.info.resource != "pods" {
-            return Ok(());
-        }
-        if request.subresource == "binding" {
-            if let Some(binding) = request.get_mut::<Binding>() {
-                self.copy(binding.target.name.as_deref(), &mut binding.metadata);
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !self.is_on || request.operation != Operation::Create || !request.info.group.is_empty() || request.info.resource != "pods" {
+                return Ok(());
             }
-        } else if request.subresource.is_empty()
-            && let Some(pod) = request.get_mut::<Pod>()
-            && let Some(node) = pod.spec.as_ref().and_then(|spec| spec.node_name.clone())
-        {
-            self.copy(Some(&node), &mut pod.metadata);
-        }
-        Ok(())
+            if request.subresource == "binding" {
+                if let Some(binding) = request.get_mut::<Binding>() {
+                    self.copy(binding.target.name.as_deref(), &mut binding.metadata);
+                }
+            } else if request.subresource.is_empty()
+                && let Some(pod) = request.get_mut::<Pod>()
+                && let Some(node) = pod.spec.as_ref().and_then(|spec| spec.node_name.clone())
+            {
+                self.copy(Some(&node), &mut pod.metadata);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use api::core::v1::Pod;
 use api::meta::v1::ObjectMeta;
 use api::scheduling::v1::PriorityClass;
 use api::scheduling::v1alpha2::PodGroup;
-use async_trait::async_trait;
+use base::Boxed;
 use client::Api;
 use kube::api::PostParams;
 
@@ -109,7 +109,6 @@ fn computed(request: &AdmissionRequest<'_>, given: Option<i32>, value: i32, plac
     }
 }
 
-#[async_trait]
 impl Plugin for Priority {
     fn name(&self) -> &'static str {
         "Priority"
@@ -119,42 +118,46 @@ impl Plugin for Priority {
         &["pods", "podgroups", "priorityclasses"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.is("scheduling.k8s.io", "podgroups") {
-            return if self.of_groups && request.operation == Operation::Create { self.group(request).await } else { Ok(()) };
-        }
-        if !request.is("", "pods") {
-            return Ok(());
-        }
-        match request.operation {
-            Operation::Create => self.pod(request).await,
-            Operation::Update => {
-                // Old clients drop the fields that they do not know.
-                let old = request.old::<Pod>().and_then(|pod| pod.spec.as_ref()).map(|s| (s.priority, s.preemption_policy.clone()));
-                let new = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut());
-                if let (Some((priority, policy)), Some(new)) = (old, new) {
-                    new.priority = new.priority.or(priority);
-                    if new.preemption_policy.is_none() {
-                        new.preemption_policy = policy;
-                    }
-                }
-                Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.is("scheduling.k8s.io", "podgroups") {
+                return if self.of_groups && request.operation == Operation::Create { self.group(request).await } else { Ok(()) };
             }
-            _ => Ok(()),
-        }
+            if !request.is("", "pods") {
+                return Ok(());
+            }
+            match request.operation {
+                Operation::Create => self.pod(request).await,
+                Operation::Update => {
+                    // Old clients drop the fields that they do not know.
+                    let old = request.old::<Pod>().and_then(|pod| pod.spec.as_ref()).map(|s| (s.priority, s.preemption_policy.clone()));
+                    let new = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut());
+                    if let (Some((priority, policy)), Some(new)) = (old, new) {
+                        new.priority = new.priority.or(priority);
+                        if new.preemption_policy.is_none() {
+                            new.preemption_policy = policy;
+                        }
+                    }
+                    Ok(())
+                }
+                _ => Ok(()),
+            }
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !matches!(request.operation, Operation::Create | Operation::Update) || !request.is("scheduling.k8s.io", "priorityclasses") {
-            return Ok(());
-        }
-        let Some(class) = request.get::<PriorityClass>().filter(|class| class.global_default == Some(true)) else { return Ok(()) };
-        let classes = self.objects.list::<PriorityClass>(None);
-        let other = default_class(&classes).and_then(|class| class.metadata.name.clone()).unwrap_or_default();
-        if other.is_empty() || (request.operation == Operation::Update && class.metadata.name.as_deref() == Some(&other)) {
-            return Ok(());
-        }
-        Err(forbid(request, format!("PriorityClass {other} is already marked as default. Only one default can exist")))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !matches!(request.operation, Operation::Create | Operation::Update) || !request.is("scheduling.k8s.io", "priorityclasses") {
+                return Ok(());
+            }
+            let Some(class) = request.get::<PriorityClass>().filter(|class| class.global_default == Some(true)) else { return Ok(()) };
+            let classes = self.objects.list::<PriorityClass>(None);
+            let other = default_class(&classes).and_then(|class| class.metadata.name.clone()).unwrap_or_default();
+            if other.is_empty() || (request.operation == Operation::Update && class.metadata.name.as_deref() == Some(&other)) {
+                return Ok(());
+            }
+            Err(forbid(request, format!("PriorityClass {other} is already marked as default. Only one default can exist")))
+        })
     }
 }
 

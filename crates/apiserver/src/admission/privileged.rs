@@ -3,27 +3,28 @@
 
 use api::core::v1::{PodSpec, SecurityContext};
 use api::{FieldErrors, Path, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, templates};
 
 pub struct Privileged;
 
-#[async_trait]
 impl Plugin for Privileged {
     fn name(&self) -> &'static str {
         "AllowPrivileged"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let checked = matches!(request.operation, Operation::Create | Operation::Update)
-            && matches!(request.subresource, "" | "ephemeralcontainers" | "resize");
-        if !checked {
-            return Ok(());
-        }
-        let Some((path, spec)) = request.new_object().and_then(templates::pod_spec) else { return Ok(()) };
-        let errors = refusals(&path, spec);
-        if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid(request.info.group, request.info.kind, request.name, &errors)) }
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let checked = matches!(request.operation, Operation::Create | Operation::Update)
+                && matches!(request.subresource, "" | "ephemeralcontainers" | "resize");
+            if !checked {
+                return Ok(());
+            }
+            let Some((path, spec)) = request.new_object().and_then(templates::pod_spec) else { return Ok(()) };
+            let errors = refusals(&path, spec);
+            if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid(request.info.group, request.info.kind, request.name, &errors)) }
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::StatusError;
 use api::core::v1::{Pod, PodSpec};
 use api::node::v1::RuntimeClass;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid};
 use crate::Objects;
@@ -61,7 +61,6 @@ fn apply(spec: &mut PodSpec, class: &RuntimeClass) -> Result<(), String> {
     Ok(())
 }
 
-#[async_trait]
 impl Plugin for RuntimeClasses {
     fn name(&self) -> &'static str {
         "RuntimeClass"
@@ -71,30 +70,36 @@ impl Plugin for RuntimeClasses {
         &["pods"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.is("", "pods") {
-            return Ok(());
-        }
-        let Some(spec) = request.get::<Pod>().and_then(|pod| pod.spec.as_ref()) else { return Ok(()) };
-        let Some(class) = self.class(request, spec).await? else { return Ok(()) };
-        let applied = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()).map_or(Ok(()), |spec| apply(spec, &class));
-        applied.map_err(|cause| forbid(request, cause))
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.is("", "pods") {
+                return Ok(());
+            }
+            let Some(spec) = request.get::<Pod>().and_then(|pod| pod.spec.as_ref()) else { return Ok(()) };
+            let Some(class) = self.class(request, spec).await? else { return Ok(()) };
+            let applied = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()).map_or(Ok(()), |spec| apply(spec, &class));
+            applied.map_err(|cause| forbid(request, cause))
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.is("", "pods") {
-            return Ok(());
-        }
-        let Some(spec) = request.get::<Pod>().and_then(|pod| pod.spec.as_ref()) else { return Ok(()) };
-        let class = self.class(request, spec).await?;
-        let fixed = class.as_ref().and_then(|c| c.overhead.as_ref()).and_then(|o| o.pod_fixed.as_ref()).filter(|f| !f.is_empty());
-        match (fixed, spec.overhead.as_ref().filter(|o| !o.is_empty())) {
-            (None, Some(_)) => Err(forbid(request, "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead")),
-            (Some(fixed), own) if own != Some(fixed) => {
-                Err(forbid(request, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.is("", "pods") {
+                return Ok(());
             }
-            _ => Ok(()),
-        }
+            let Some(spec) = request.get::<Pod>().and_then(|pod| pod.spec.as_ref()) else { return Ok(()) };
+            let class = self.class(request, spec).await?;
+            let fixed = class.as_ref().and_then(|c| c.overhead.as_ref()).and_then(|o| o.pod_fixed.as_ref()).filter(|f| !f.is_empty());
+            match (fixed, spec.overhead.as_ref().filter(|o| !o.is_empty())) {
+                (None, Some(_)) => {
+                    Err(forbid(request, "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"))
+                }
+                (Some(fixed), own) if own != Some(fixed) => {
+                    Err(forbid(request, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"))
+                }
+                _ => Ok(()),
+            }
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use api::core::v1::{
     ConfigMapProjection, Container, DownwardAPIProjection, DownwardAPIVolumeFile, KeyToPath, ObjectFieldSelector, Pod, PodSpec,
     ProjectedVolumeSource, ServiceAccount, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
 };
-use async_trait::async_trait;
+use base::Boxed;
 use rand::Rng;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid};
@@ -161,7 +161,6 @@ fn suffix() -> String {
     (0..5).map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())])).collect()
 }
 
-#[async_trait]
 impl Plugin for ServiceAccounts {
     fn name(&self) -> &'static str {
         "ServiceAccount"
@@ -171,44 +170,48 @@ impl Plugin for ServiceAccounts {
         &["pods"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.is("", "pods") {
-            return Ok(());
-        }
-        let Some(pod) = request.get::<Pod>() else { return Ok(()) };
-        if is_mirror(pod) {
-            return check_mirror(request, pod);
-        }
-        let named = pod.spec.as_ref().and_then(|s| s.service_account_name.clone()).filter(|n| !n.is_empty());
-        let name = named.unwrap_or_else(|| DEFAULT_ACCOUNT.to_owned());
-        let namespace = request.namespace;
-        let Some(account) = self.find(namespace, &name).await? else {
-            let cause = format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
-            return Err(forbid(request, cause));
-        };
-        if let Err(cause) = request.get::<Pod>().map_or(Ok(()), |pod| check_secrets(&account, pod)) {
-            return Err(forbid(request, cause));
-        }
-        let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) else { return Ok(()) };
-        spec.service_account = Some(name.clone());
-        spec.service_account_name = Some(name);
-        if spec.automount_service_account_token.or(account.automount_service_account_token).unwrap_or(true) {
-            mount_token(spec, &suffix());
-        }
-        if spec.image_pull_secrets.as_ref().is_none_or(Vec::is_empty) {
-            spec.image_pull_secrets = account.image_pull_secrets.clone().filter(|s| !s.is_empty());
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.is("", "pods") {
+                return Ok(());
+            }
+            let Some(pod) = request.get::<Pod>() else { return Ok(()) };
+            if is_mirror(pod) {
+                return check_mirror(request, pod);
+            }
+            let named = pod.spec.as_ref().and_then(|s| s.service_account_name.clone()).filter(|n| !n.is_empty());
+            let name = named.unwrap_or_else(|| DEFAULT_ACCOUNT.to_owned());
+            let namespace = request.namespace;
+            let Some(account) = self.find(namespace, &name).await? else {
+                let cause = format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
+                return Err(forbid(request, cause));
+            };
+            if let Err(cause) = request.get::<Pod>().map_or(Ok(()), |pod| check_secrets(&account, pod)) {
+                return Err(forbid(request, cause));
+            }
+            let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) else { return Ok(()) };
+            spec.service_account = Some(name.clone());
+            spec.service_account_name = Some(name);
+            if spec.automount_service_account_token.or(account.automount_service_account_token).unwrap_or(true) {
+                mount_token(spec, &suffix());
+            }
+            if spec.image_pull_secrets.as_ref().is_none_or(Vec::is_empty) {
+                spec.image_pull_secrets = account.image_pull_secrets.clone().filter(|s| !s.is_empty());
+            }
+            Ok(())
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.is("", "pods") {
-            return Ok(());
-        }
-        match request.get::<Pod>() {
-            Some(pod) if is_mirror(pod) => check_mirror(request, pod),
-            _ => Ok(()),
-        }
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.is("", "pods") {
+                return Ok(());
+            }
+            match request.get::<Pod>() {
+                Some(pod) if is_mirror(pod) => check_mirror(request, pod),
+                _ => Ok(()),
+            }
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use api::StatusError;
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::meta::v1::ObjectMeta;
 use api::storage::v1::{StorageClass, VolumeAttributesClass};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid, newest_default};
 use crate::Objects;
@@ -24,7 +24,6 @@ impl DefaultStorageClass {
 const IS_DEFAULT: &[&str] = &["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 const LEGACY_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
-#[async_trait]
 impl Plugin for DefaultStorageClass {
     fn name(&self) -> &'static str {
         "DefaultStorageClass"
@@ -34,16 +33,18 @@ impl Plugin for DefaultStorageClass {
         &["persistentvolumeclaims"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.is("", "persistentvolumeclaims") {
-            return Ok(());
-        }
-        let Some(claim) = request.get_mut::<PersistentVolumeClaim>() else { return Ok(()) };
-        let by_annotation = claim.metadata.annotations.as_ref().is_some_and(|a| a.contains_key(LEGACY_CLASS));
-        let Some(spec) = claim.spec.as_mut().filter(|spec| spec.storage_class_name.is_none() && !by_annotation) else { return Ok(()) };
-        let classes = self.objects.list::<StorageClass>(None);
-        spec.storage_class_name = newest_default(classes.iter().map(|class| &class.metadata), IS_DEFAULT);
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.is("", "persistentvolumeclaims") {
+                return Ok(());
+            }
+            let Some(claim) = request.get_mut::<PersistentVolumeClaim>() else { return Ok(()) };
+            let by_annotation = claim.metadata.annotations.as_ref().is_some_and(|a| a.contains_key(LEGACY_CLASS));
+            let Some(spec) = claim.spec.as_mut().filter(|spec| spec.storage_class_name.is_none() && !by_annotation) else { return Ok(()) };
+            let classes = self.objects.list::<StorageClass>(None);
+            spec.storage_class_name = newest_default(classes.iter().map(|class| &class.metadata), IS_DEFAULT);
+            Ok(())
+        })
     }
 }
 
@@ -57,7 +58,6 @@ pub fn protect(meta: &mut ObjectMeta, finalizer: &str) {
     }
 }
 
-#[async_trait]
 impl Plugin for StorageObjectInUseProtection {
     fn name(&self) -> &'static str {
         "StorageObjectInUseProtection"
@@ -67,18 +67,20 @@ impl Plugin for StorageObjectInUseProtection {
         &["persistentvolumeclaims", "persistentvolumes", "volumeattributesclasses"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Create || !request.subresource.is_empty() {
-            return Ok(());
-        }
-        if let Some(claim) = request.get_mut::<PersistentVolumeClaim>() {
-            protect(&mut claim.metadata, "kubernetes.io/pvc-protection");
-        } else if let Some(volume) = request.get_mut::<PersistentVolume>() {
-            protect(&mut volume.metadata, "kubernetes.io/pv-protection");
-        } else if let Some(class) = request.get_mut::<VolumeAttributesClass>() {
-            protect(&mut class.metadata, "kubernetes.io/vac-protection");
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Create || !request.subresource.is_empty() {
+                return Ok(());
+            }
+            if let Some(claim) = request.get_mut::<PersistentVolumeClaim>() {
+                protect(&mut claim.metadata, "kubernetes.io/pvc-protection");
+            } else if let Some(volume) = request.get_mut::<PersistentVolume>() {
+                protect(&mut volume.metadata, "kubernetes.io/pv-protection");
+            } else if let Some(class) = request.get_mut::<VolumeAttributesClass>() {
+                protect(&mut class.metadata, "kubernetes.io/vac-protection");
+            }
+            Ok(())
+        })
     }
 }
 
@@ -103,7 +105,6 @@ fn class_of(claim: &PersistentVolumeClaim) -> String {
     legacy.or_else(|| claim.spec.as_ref()?.storage_class_name.clone()).unwrap_or_default()
 }
 
-#[async_trait]
 impl Plugin for PersistentVolumeClaimResize {
     fn name(&self) -> &'static str {
         "PersistentVolumeClaimResize"
@@ -113,28 +114,30 @@ impl Plugin for PersistentVolumeClaimResize {
         &["persistentvolumeclaims"]
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation != Operation::Update || !request.is("", "persistentvolumeclaims") {
-            return Ok(());
-        }
-        let (Some(new), Some(old)) = (request.get::<PersistentVolumeClaim>(), request.old::<PersistentVolumeClaim>()) else {
-            return Ok(());
-        };
-        match (wanted(new), wanted(old)) {
-            (Some(new), Some(old)) if new > old => {}
-            _ => return Ok(()),
-        }
-        if old.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound") {
-            return Err(forbid(request, "Only bound persistent volume claims can be expanded"));
-        }
-        let class = class_of(new);
-        let found: Option<Arc<StorageClass>> = self.objects.get(None, &class);
-        if class.is_empty() || class != class_of(old) || found.and_then(|c| c.allow_volume_expansion) != Some(true) {
-            return Err(forbid(
-                request,
-                "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",
-            ));
-        }
-        Ok(())
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation != Operation::Update || !request.is("", "persistentvolumeclaims") {
+                return Ok(());
+            }
+            let (Some(new), Some(old)) = (request.get::<PersistentVolumeClaim>(), request.old::<PersistentVolumeClaim>()) else {
+                return Ok(());
+            };
+            match (wanted(new), wanted(old)) {
+                (Some(new), Some(old)) if new > old => {}
+                _ => return Ok(()),
+            }
+            if old.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound") {
+                return Err(forbid(request, "Only bound persistent volume claims can be expanded"));
+            }
+            let class = class_of(new);
+            let found: Option<Arc<StorageClass>> = self.objects.get(None, &class);
+            if class.is_empty() || class != class_of(old) || found.and_then(|c| c.allow_volume_expansion) != Some(true) {
+                return Err(forbid(
+                    request,
+                    "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",
+                ));
+            }
+            Ok(())
+        })
     }
 }

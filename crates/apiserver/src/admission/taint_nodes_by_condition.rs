@@ -2,7 +2,7 @@
 
 use api::StatusError;
 use api::core::v1::{Node, Taint};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin};
 
@@ -16,7 +16,6 @@ fn taint(node: &mut Node) {
     }
 }
 
-#[async_trait]
 impl Plugin for TaintNodesByCondition {
     fn name(&self) -> &'static str {
         "TaintNodesByCondition"
@@ -26,14 +25,16 @@ impl Plugin for TaintNodesByCondition {
         &["nodes"]
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.operation == Operation::Create
-            && request.is("", "nodes")
-            && let Some(node) = request.get_mut::<Node>()
-        {
-            taint(node);
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.operation == Operation::Create
+                && request.is("", "nodes")
+                && let Some(node) = request.get_mut::<Node>()
+            {
+                taint(node);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 
 use api::core::v1::{Namespace, Pod, Toleration};
 use api::{Reason, StatusError, quota};
-use async_trait::async_trait;
+use base::Boxed;
 use serde::Deserialize;
 
 use super::{AdmissionRequest, Operation, Plugin, namespaces};
@@ -98,39 +98,40 @@ impl PodTolerationRestriction {
     }
 }
 
-#[async_trait]
 impl Plugin for PodTolerationRestriction {
     fn name(&self) -> &'static str {
         "PodTolerationRestriction"
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !request.writes_pod() {
-            return Ok(());
-        }
-        let mut extra = Vec::new();
-        if request.operation == Operation::Create {
-            let namespace = namespaces::find(&self.objects, request.namespace).await?;
-            extra = annotated(&namespace, DEFAULTS)?.unwrap_or_else(|| self.configuration.default.clone());
-        }
-        if let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) {
-            if !quota::is_best_effort(spec) {
-                extra.push(Toleration {
-                    key: Some("node.kubernetes.io/memory-pressure".into()),
-                    operator: Some("Exists".into()),
-                    effect: Some("NoSchedule".into()),
-                    ..Toleration::default()
-                });
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !request.writes_pod() {
+                return Ok(());
             }
-            if !extra.is_empty() {
-                spec.tolerations = Some(merge(spec.tolerations.as_deref().unwrap_or_default(), &extra));
+            let mut extra = Vec::new();
+            if request.operation == Operation::Create {
+                let namespace = namespaces::find(&self.objects, request.namespace).await?;
+                extra = annotated(&namespace, DEFAULTS)?.unwrap_or_else(|| self.configuration.default.clone());
             }
-        }
-        self.check(request).await
+            if let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) {
+                if !quota::is_best_effort(spec) {
+                    extra.push(Toleration {
+                        key: Some("node.kubernetes.io/memory-pressure".into()),
+                        operator: Some("Exists".into()),
+                        effect: Some("NoSchedule".into()),
+                        ..Toleration::default()
+                    });
+                }
+                if !extra.is_empty() {
+                    spec.tolerations = Some(merge(spec.tolerations.as_deref().unwrap_or_default(), &extra));
+                }
+            }
+            self.check(request).await
+        })
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.writes_pod() { self.check(request).await } else { Ok(()) }
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move { if request.writes_pod() { self.check(request).await } else { Ok(()) } })
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use base::Boxed;
 use base::clock;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,9 +17,8 @@ use super::file::LogFile;
 use super::options::{Delivery, Mode};
 
 /// Where events end.
-#[async_trait]
 pub trait Sink: Send + Sync {
-    async fn write(&self, events: Vec<Bytes>) -> Result<(), String>;
+    fn write(&self, events: Vec<Bytes>) -> Boxed<'_, Result<(), String>>;
 
     /// Whether nobody can tell there which events came together.
     fn is_stream(&self) -> bool {
@@ -215,18 +214,19 @@ async fn sleep_until(until: Option<Instant>) {
 /// A file, or the standard output. Either may hang, so it is written on a thread that serves no requests.
 pub struct Stream(pub Option<Arc<LogFile>>);
 
-#[async_trait]
 impl Sink for Stream {
-    async fn write(&self, events: Vec<Bytes>) -> Result<(), String> {
-        let file = self.0.clone();
-        let written = tokio::task::spawn_blocking(move || {
-            let Some(file) = file else {
-                let mut out = std::io::stdout().lock();
-                return out.write_all(&events.concat()).and_then(|()| out.flush());
-            };
-            file.write(&events.concat())
-        });
-        written.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    fn write(&self, events: Vec<Bytes>) -> Boxed<'_, Result<(), String>> {
+        Box::pin(async move {
+            let file = self.0.clone();
+            let written = tokio::task::spawn_blocking(move || {
+                let Some(file) = file else {
+                    let mut out = std::io::stdout().lock();
+                    return out.write_all(&events.concat()).and_then(|()| out.flush());
+                };
+                file.write(&events.concat())
+            });
+            written.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        })
     }
 
     fn is_stream(&self) -> bool {
@@ -241,11 +241,12 @@ mod tests {
     #[derive(Default)]
     struct Seen(Mutex<Vec<usize>>);
 
-    #[async_trait]
     impl Sink for Seen {
-        async fn write(&self, events: Vec<Bytes>) -> Result<(), String> {
-            self.0.lock().push(events.len());
-            if events[0] == "bad" { Err("no".into()) } else { Ok(()) }
+        fn write(&self, events: Vec<Bytes>) -> Boxed<'_, Result<(), String>> {
+            Box::pin(async move {
+                self.0.lock().push(events.len());
+                if events[0] == "bad" { Err("no".into()) } else { Ok(()) }
+            })
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use base::Boxed;
 use bytes::Bytes;
 
 use super::outlet::Sink;
@@ -24,10 +24,11 @@ fn list(events: &[Bytes]) -> Bytes {
     out.into()
 }
 
-#[async_trait]
 impl Sink for Webhook {
-    async fn write(&self, events: Vec<Bytes>) -> Result<(), String> {
-        self.server.post(list(&events), LIMIT, self.backoff).await.map_err(|error| error.0)?;
-        Ok(())
+    fn write(&self, events: Vec<Bytes>) -> Boxed<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.server.post(list(&events), LIMIT, self.backoff).await.map_err(|error| error.0)?;
+            Ok(())
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use async_trait::async_trait;
+use base::Boxed;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -102,10 +102,15 @@ impl Abac {
     }
 }
 
-#[async_trait]
 impl Authorizer for Abac {
-    async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-        if self.0.iter().any(|policy| policy.allows(asked)) { Decision::ALLOW } else { Decision::NoOpinion("No policy matched.".into()) }
+    fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move {
+            if self.0.iter().any(|policy| policy.allows(asked)) {
+                Decision::ALLOW
+            } else {
+                Decision::NoOpinion("No policy matched.".into())
+            }
+        })
     }
 }
 

@@ -4,36 +4,39 @@ use super::*;
 
 pub(super) struct AllowAll;
 
-#[async_trait]
 impl Authenticator for AllowAll {
-    async fn authenticate(&self, _parts: &mut Parts) -> Result<Arc<UserInfo>, StatusError> {
-        let groups = vec!["system:masters".to_owned(), "system:authenticated".to_owned()];
-        Ok(Arc::new(UserInfo { name: "system:admin".into(), groups, ..UserInfo::default() }))
+    fn authenticate<'a>(&'a self, _parts: &'a mut Parts) -> base::Boxed<'a, Result<Arc<UserInfo>, StatusError>> {
+        Box::pin(async move {
+            let groups = vec!["system:masters".to_owned(), "system:authenticated".to_owned()];
+            Ok(Arc::new(UserInfo { name: "system:admin".into(), groups, ..UserInfo::default() }))
+        })
     }
 
-    async fn impersonate(&self, _parts: &Parts, _asked: &Attributes<'_>) -> Result<Option<Other>, StatusError> {
-        Ok(None)
+    fn impersonate<'a>(&'a self, _parts: &'a Parts, _asked: &'a Attributes<'_>) -> base::Boxed<'a, Result<Option<Other>, StatusError>> {
+        Box::pin(async move { Ok(None) })
     }
 }
 
-#[async_trait]
 impl Authorizer for AllowAll {
-    async fn authorize(&self, _attributes: &Attributes<'_>) -> Decision {
-        Decision::ALLOW
+    fn authorize<'a>(&'a self, _attributes: &'a Attributes<'_>) -> base::Boxed<'a, Decision> {
+        Box::pin(async move { Decision::ALLOW })
     }
 }
 
-#[async_trait]
 impl Reviews for AllowAll {
-    async fn review(&self, _user: &UserInfo, _namespace: &str, _object: &mut dyn Object) -> Result<(), StatusError> {
-        Err(StatusError::internal("reviews are not configured"))
+    fn review<'a>(
+        &'a self,
+        _user: &'a UserInfo,
+        _namespace: &'a str,
+        _object: &'a mut dyn Object,
+    ) -> base::Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move { Err(StatusError::internal("reviews are not configured")) })
     }
 }
 
-#[async_trait]
 impl Tokens for AllowAll {
-    async fn issue(&self, _account: &ServiceAccount, _request: &mut TokenRequest) -> Result<(), StatusError> {
-        Err(StatusError::internal("no service account signing key is configured"))
+    fn issue<'a>(&'a self, _account: &'a ServiceAccount, _request: &'a mut TokenRequest) -> base::Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move { Err(StatusError::internal("no service account signing key is configured")) })
     }
 
     fn openid_configuration(&self) -> Option<Bytes> {

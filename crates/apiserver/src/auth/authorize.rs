@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{FieldErrors, Path};
-use async_trait::async_trait;
+use base::Boxed;
 use cel::Type;
 use parking_lot::RwLock;
 use serde::Deserialize;
@@ -39,19 +39,17 @@ pub struct Modes {
 
 struct AlwaysAllow;
 
-#[async_trait]
 impl Authorizer for AlwaysAllow {
-    async fn authorize(&self, _asked: &Attributes<'_>) -> Decision {
-        Decision::ALLOW
+    fn authorize<'a>(&'a self, _asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move { Decision::ALLOW })
     }
 }
 
 struct AlwaysDeny;
 
-#[async_trait]
 impl Authorizer for AlwaysDeny {
-    async fn authorize(&self, _asked: &Attributes<'_>) -> Decision {
-        Decision::NoOpinion("Everything is forbidden.".into())
+    fn authorize<'a>(&'a self, _asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move { Decision::NoOpinion("Everything is forbidden.".into()) })
     }
 }
 
@@ -120,21 +118,22 @@ pub struct Authorizers {
     parts: Parts,
 }
 
-#[async_trait]
 impl Authorizer for Authorizers {
-    async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-        if asked.user.is_in(MASTERS) {
-            return Decision::ALLOW;
-        }
-        let (list, mut reasons) = (self.now.read().0.clone(), Vec::new());
-        for authorizer in list.iter() {
-            match authorizer.authorize(asked).await {
-                Decision::NoOpinion(reason) if reason.is_empty() => {}
-                Decision::NoOpinion(reason) => reasons.push(reason),
-                decided => return decided,
+    fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move {
+            if asked.user.is_in(MASTERS) {
+                return Decision::ALLOW;
             }
-        }
-        Decision::NoOpinion(reasons.join("\n"))
+            let (list, mut reasons) = (self.now.read().0.clone(), Vec::new());
+            for authorizer in list.iter() {
+                match authorizer.authorize(asked).await {
+                    Decision::NoOpinion(reason) if reason.is_empty() => {}
+                    Decision::NoOpinion(reason) => reasons.push(reason),
+                    decided => return decided,
+                }
+            }
+            Decision::NoOpinion(reasons.join("\n"))
+        })
     }
 }
 

@@ -25,7 +25,7 @@ use api::StatusError;
 use api::authentication::v1::TokenRequest;
 use api::core::v1::ServiceAccount;
 use api::features::Features;
-use async_trait::async_trait;
+use base::Boxed;
 use bytes::Bytes;
 use http::request::Parts;
 use kinds::Object;
@@ -127,14 +127,13 @@ impl Decision {
     }
 }
 
-#[async_trait]
 pub trait Authenticator: Send + Sync {
     /// From a header, a certificate (`PeerCertificates`) or an in-process caller's extension (`client::InProcessUser`); 401 otherwise.
     /// Credentials that are no header of their own are taken out.
-    async fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>, StatusError>;
+    fn authenticate<'a>(&'a self, parts: &'a mut Parts) -> Boxed<'a, Result<Arc<UserInfo>, StatusError>>;
 
     /// Whom the request acts as, if the user who asks wants to be somebody else and may.
-    async fn impersonate(&self, parts: &Parts, asked: &Attributes<'_>) -> Result<Option<Other>, StatusError>;
+    fn impersonate<'a>(&'a self, parts: &'a Parts, asked: &'a Attributes<'_>) -> Boxed<'a, Result<Option<Other>, StatusError>>;
 }
 
 /// Whom somebody acts as.
@@ -145,24 +144,21 @@ pub struct Other {
     pub by: &'static str,
 }
 
-#[async_trait]
 pub trait Authorizer: Send + Sync {
-    async fn authorize(&self, attributes: &Attributes<'_>) -> Decision;
+    fn authorize<'a>(&'a self, attributes: &'a Attributes<'_>) -> Boxed<'a, Decision>;
 }
 
 /// The virtual kinds of authentication.k8s.io and authorization.k8s.io.
-#[async_trait]
 pub trait Reviews: Send + Sync {
     /// Fills the status of a TokenReview, SelfSubjectReview, SubjectAccessReview, SelfSubjectAccessReview, LocalSubjectAccessReview or
     /// SelfSubjectRulesReview. `namespace` is the request's, or empty.
-    async fn review(&self, user: &UserInfo, namespace: &str, object: &mut dyn Object) -> Result<(), StatusError>;
+    fn review<'a>(&'a self, user: &'a UserInfo, namespace: &'a str, object: &'a mut dyn Object) -> Boxed<'a, Result<(), StatusError>>;
 }
 
 /// Service-account tokens.
-#[async_trait]
 pub trait Tokens: Send + Sync {
     /// Answers `serviceaccounts/NAME/token`: checks the spec, signs, fills the status.
-    async fn issue(&self, account: &ServiceAccount, request: &mut TokenRequest) -> Result<(), StatusError>;
+    fn issue<'a>(&'a self, account: &'a ServiceAccount, request: &'a mut TokenRequest) -> Boxed<'a, Result<(), StatusError>>;
     /// `/.well-known/openid-configuration`; `None` where no signing key is set.
     fn openid_configuration(&self) -> Option<Bytes>;
     /// `/openid/v1/jwks`.

@@ -7,7 +7,7 @@ use api::rbac::v1::PolicyRule;
 use api::resource::v1::ResourceSlice;
 use api::selector::FieldSelector;
 use api::storage::v1::VolumeAttachment;
-use async_trait::async_trait;
+use base::Boxed;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
@@ -263,14 +263,15 @@ fn own_node(node: &str, asked: &Attributes<'_>) -> Decision {
     }
 }
 
-#[async_trait]
 impl Authorizer for NodeAuthorizer {
-    async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-        match node_name(asked.user) {
-            None => no(""),
-            Some("") => no(format!("unknown node for user {:?}", asked.user.name)),
-            Some(node) => self.decide(node, asked),
-        }
+    fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move {
+            match node_name(asked.user) {
+                None => no(""),
+                Some("") => no(format!("unknown node for user {:?}", asked.user.name)),
+                Some(node) => self.decide(node, asked),
+            }
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use api::authorization::v1::{
 use api::meta::v1::{FieldSelectorRequirement, LabelSelectorRequirement};
 use api::rbac::v1::PolicyRule;
 use api::{FieldErrors, Path, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 use kinds::Object;
 
 use super::authenticate::Tokens;
@@ -38,46 +38,48 @@ fn api_user(user: &UserInfo) -> ApiUser {
     }
 }
 
-#[async_trait]
 impl Reviews for Reviewer {
-    async fn review(&self, user: &UserInfo, namespace: &str, object: &mut dyn Object) -> Result<(), StatusError> {
-        if let Some(review) = object.get_mut::<TokenReview>() {
-            return self.token(review).await;
-        }
-        if let Some(review) = object.get_mut::<SelfSubjectReview>() {
-            review.status = Some(SelfSubjectReviewStatus { user_info: Some(api_user(user)) });
-            return Ok(());
-        }
-        if let Some(review) = object.get_mut::<SelfSubjectRulesReview>() {
-            return self.rules(user, review);
-        }
-        if let Some(review) = object.get_mut::<SelfSubjectAccessReview>() {
-            let spec = &review.spec;
-            let asked = Asked::new("SelfSubjectAccessReview", spec.resource_attributes.as_ref(), spec.non_resource_attributes.as_ref())?;
-            review.status = Some(self.access(user, &asked).await);
-            return Ok(());
-        }
-        if let Some(review) = object.get_mut::<SubjectAccessReview>() {
-            let spec = &review.spec;
-            let other = subject("SubjectAccessReview", spec)?;
-            let asked = Asked::new("SubjectAccessReview", spec.resource_attributes.as_ref(), spec.non_resource_attributes.as_ref())?;
-            review.status = Some(self.access(&other, &asked).await);
-            return Ok(());
-        }
-        if let Some(review) = object.get_mut::<LocalSubjectAccessReview>() {
-            let spec = &review.spec;
-            let other = subject("LocalSubjectAccessReview", spec)?;
-            let asked = Asked::new("LocalSubjectAccessReview", spec.resource_attributes.as_ref(), None)?;
-            if asked.namespace() != namespace {
-                return Err(StatusError::bad_request(format!(
-                    "namespace mismatch: {namespace} (request) {} (spec.resourceAttributes.namespace)",
-                    asked.namespace()
-                )));
+    fn review<'a>(&'a self, user: &'a UserInfo, namespace: &'a str, object: &'a mut dyn Object) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if let Some(review) = object.get_mut::<TokenReview>() {
+                return self.token(review).await;
             }
-            review.status = Some(self.access(&other, &asked).await);
-            return Ok(());
-        }
-        Err(StatusError::internal("not a review"))
+            if let Some(review) = object.get_mut::<SelfSubjectReview>() {
+                review.status = Some(SelfSubjectReviewStatus { user_info: Some(api_user(user)) });
+                return Ok(());
+            }
+            if let Some(review) = object.get_mut::<SelfSubjectRulesReview>() {
+                return self.rules(user, review);
+            }
+            if let Some(review) = object.get_mut::<SelfSubjectAccessReview>() {
+                let spec = &review.spec;
+                let asked =
+                    Asked::new("SelfSubjectAccessReview", spec.resource_attributes.as_ref(), spec.non_resource_attributes.as_ref())?;
+                review.status = Some(self.access(user, &asked).await);
+                return Ok(());
+            }
+            if let Some(review) = object.get_mut::<SubjectAccessReview>() {
+                let spec = &review.spec;
+                let other = subject("SubjectAccessReview", spec)?;
+                let asked = Asked::new("SubjectAccessReview", spec.resource_attributes.as_ref(), spec.non_resource_attributes.as_ref())?;
+                review.status = Some(self.access(&other, &asked).await);
+                return Ok(());
+            }
+            if let Some(review) = object.get_mut::<LocalSubjectAccessReview>() {
+                let spec = &review.spec;
+                let other = subject("LocalSubjectAccessReview", spec)?;
+                let asked = Asked::new("LocalSubjectAccessReview", spec.resource_attributes.as_ref(), None)?;
+                if asked.namespace() != namespace {
+                    return Err(StatusError::bad_request(format!(
+                        "namespace mismatch: {namespace} (request) {} (spec.resourceAttributes.namespace)",
+                        asked.namespace()
+                    )));
+                }
+                review.status = Some(self.access(&other, &asked).await);
+                return Ok(());
+            }
+            Err(StatusError::internal("not a review"))
+        })
     }
 }
 

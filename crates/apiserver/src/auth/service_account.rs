@@ -7,7 +7,7 @@ use api::authentication::v1::{TokenRequest, TokenRequestStatus};
 use api::core::v1::{Node, Pod, Secret, ServiceAccount};
 use api::meta::v1::{ObjectMeta, Time};
 use api::{FieldErrors, Path, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 use base::clock;
 use bytes::Bytes;
 use pki::jws::{self, SigningKey, VerifyingKey};
@@ -369,63 +369,64 @@ fn check_spec(seconds: i64) -> FieldErrors {
     errors
 }
 
-#[async_trait]
 impl Tokens for ServiceAccounts {
-    async fn issue(&self, account: &ServiceAccount, request: &mut TokenRequest) -> Result<(), StatusError> {
-        let (Some(signing), Some(issuer)) = (&self.signing, self.issuers.first()) else {
-            return Err(StatusError::internal("no service account signing key is configured"));
-        };
-        let spec = request.spec.get_or_insert_default();
-        let mut seconds = *spec.expiration_seconds.get_or_insert(DEFAULT_SECONDS);
-        let errors = check_spec(seconds);
-        if !errors.is_empty() {
-            return Err(StatusError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
-        }
-        let audiences = spec.audiences.get_or_insert_default();
-        if audiences.is_empty() {
-            audiences.clone_from(&self.audiences);
-        }
-        let audiences = audiences.clone();
-        let longest = self.signer().map(|signer| signer.known().max_seconds);
-        if let Some(max) = self.max_seconds.or(longest)
-            && seconds > max
-        {
-            seconds = max;
-            spec.expiration_seconds = Some(max);
-        }
-        let mut private = Private {
-            namespace: account.metadata.namespace.clone().unwrap_or_default(),
-            serviceaccount: Reference::to(&account.metadata),
-            ..Private::default()
-        };
-        self.bind(account, request, &mut private).await?;
-        let now = clock::now().as_second();
-        let mut expires = now + seconds;
-        let promised = expires;
-        if self.extend && seconds == WARN_SECONDS && private.pod.is_some() && audiences == self.audiences {
-            private.warnafter = Some(now + seconds);
-            expires = now + longest.map_or(EXTENDED_SECONDS, |longest| longest.min(EXTENDED_SECONDS));
-        }
-        let claims = Claims {
-            aud: audiences,
-            exp: expires,
-            iat: now,
-            iss: issuer.clone(),
-            jti: uuid::Uuid::new_v4().to_string(),
-            sub: service_account_user(&private.namespace, &private.serviceaccount.name),
-            kubernetes: private,
-            nbf: now,
-        };
-        let encoded = serde_json::to_vec(&claims).map_err(StatusError::internal)?;
-        let token = match signing {
-            Signing::Own(key) => key.sign(&encoded).map_err(StatusError::internal)?,
-            Signing::Others(signer) => signer.sign(&encoded).await.map_err(StatusError::internal)?,
-        };
-        let at = jiff::Timestamp::from_second(promised).map_err(StatusError::internal)?;
-        request.metadata.name.clone_from(&account.metadata.name);
-        request.metadata.namespace.clone_from(&account.metadata.namespace);
-        request.status = Some(TokenRequestStatus { expiration_timestamp: Some(Time(at)), token: Some(token) });
-        Ok(())
+    fn issue<'a>(&'a self, account: &'a ServiceAccount, request: &'a mut TokenRequest) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let (Some(signing), Some(issuer)) = (&self.signing, self.issuers.first()) else {
+                return Err(StatusError::internal("no service account signing key is configured"));
+            };
+            let spec = request.spec.get_or_insert_default();
+            let mut seconds = *spec.expiration_seconds.get_or_insert(DEFAULT_SECONDS);
+            let errors = check_spec(seconds);
+            if !errors.is_empty() {
+                return Err(StatusError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
+            }
+            let audiences = spec.audiences.get_or_insert_default();
+            if audiences.is_empty() {
+                audiences.clone_from(&self.audiences);
+            }
+            let audiences = audiences.clone();
+            let longest = self.signer().map(|signer| signer.known().max_seconds);
+            if let Some(max) = self.max_seconds.or(longest)
+                && seconds > max
+            {
+                seconds = max;
+                spec.expiration_seconds = Some(max);
+            }
+            let mut private = Private {
+                namespace: account.metadata.namespace.clone().unwrap_or_default(),
+                serviceaccount: Reference::to(&account.metadata),
+                ..Private::default()
+            };
+            self.bind(account, request, &mut private).await?;
+            let now = clock::now().as_second();
+            let mut expires = now + seconds;
+            let promised = expires;
+            if self.extend && seconds == WARN_SECONDS && private.pod.is_some() && audiences == self.audiences {
+                private.warnafter = Some(now + seconds);
+                expires = now + longest.map_or(EXTENDED_SECONDS, |longest| longest.min(EXTENDED_SECONDS));
+            }
+            let claims = Claims {
+                aud: audiences,
+                exp: expires,
+                iat: now,
+                iss: issuer.clone(),
+                jti: uuid::Uuid::new_v4().to_string(),
+                sub: service_account_user(&private.namespace, &private.serviceaccount.name),
+                kubernetes: private,
+                nbf: now,
+            };
+            let encoded = serde_json::to_vec(&claims).map_err(StatusError::internal)?;
+            let token = match signing {
+                Signing::Own(key) => key.sign(&encoded).map_err(StatusError::internal)?,
+                Signing::Others(signer) => signer.sign(&encoded).await.map_err(StatusError::internal)?,
+            };
+            let at = jiff::Timestamp::from_second(promised).map_err(StatusError::internal)?;
+            request.metadata.name.clone_from(&account.metadata.name);
+            request.metadata.namespace.clone_from(&account.metadata.namespace);
+            request.status = Some(TokenRequestStatus { expiration_timestamp: Some(Time(at)), token: Some(token) });
+            Ok(())
+        })
     }
 
     fn openid_configuration(&self) -> Option<Bytes> {

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::selector::{FieldSelector, Operator, Selector};
-use async_trait::async_trait;
+use base::Boxed;
 use cel::{Field, Type};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -196,28 +196,29 @@ impl Webhook {
     }
 }
 
-#[async_trait]
 impl Authorizer for Webhook {
-    async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-        match self.wants(asked) {
-            Ok(true) => {}
-            Ok(false) => return Decision::NoOpinion(String::new()),
-            Err(error) => return self.failed(&error),
-        }
-        let spec = spec(asked, if self.version == "v1beta1" { "group" } else { "groups" });
-        let key = spec.to_string().into_bytes();
-        if let Some(known) = self.known.get(&key) {
-            return known;
-        }
-        match self.ask(&spec).await {
-            Ok(decision) => {
-                if key.len() < LONGEST_KEPT {
-                    self.known.put(key, decision.clone(), if decision.is_allowed() { self.allowed } else { self.refused });
-                }
-                decision
+    fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move {
+            match self.wants(asked) {
+                Ok(true) => {}
+                Ok(false) => return Decision::NoOpinion(String::new()),
+                Err(error) => return self.failed(&error),
             }
-            Err(error) => self.failed(&error),
-        }
+            let spec = spec(asked, if self.version == "v1beta1" { "group" } else { "groups" });
+            let key = spec.to_string().into_bytes();
+            if let Some(known) = self.known.get(&key) {
+                return known;
+            }
+            match self.ask(&spec).await {
+                Ok(decision) => {
+                    if key.len() < LONGEST_KEPT {
+                        self.known.put(key, decision.clone(), if decision.is_allowed() { self.allowed } else { self.refused });
+                    }
+                    decision
+                }
+                Err(error) => self.failed(&error),
+            }
+        })
     }
 }
 

@@ -70,11 +70,12 @@ mod tests {
 
     struct OnlyPods;
 
-    #[async_trait::async_trait]
     impl Authorizer for OnlyPods {
-        async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-            let is_known = asked.resource == "pods" && asked.user.name != "system:serviceaccount:a:b";
-            if is_known { Decision::ALLOW } else { Decision::NoOpinion("no rule".into()) }
+        fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> base::Boxed<'a, Decision> {
+            Box::pin(async move {
+                let is_known = asked.resource == "pods" && asked.user.name != "system:serviceaccount:a:b";
+                if is_known { Decision::ALLOW } else { Decision::NoOpinion("no rule".into()) }
+            })
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::StatusError;
 use api::admissionregistration::v1::{MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding};
-use async_trait::async_trait;
+use base::Boxed;
 use cel::{Env, Error, Program, Type};
 use kinds::expressions::{self, REQUEST_BUDGET};
 use serde_json::Value;
@@ -215,28 +215,31 @@ fn failed(policy: &Policy<Work>, binding: &Binding, request: &AdmissionRequest<'
     Err(refusal(request, message, "Invalid".into()))
 }
 
-#[async_trait]
 impl Plugin for Mutating {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let policies = self.configured.policies();
-        let Some(now) = request.object.as_ref().filter(|_| !policies.is_empty()).map(|draft| draft.json().clone()) else { return Ok(()) };
-        if is_exempt(request) {
-            return Ok(());
-        }
-        request.rounds.resume(NAME, &now);
-        let (own, user) = (own_resource(request), request.user);
-        let answers = Answers::new(self.authorizer.as_ref(), user, own);
-        let mut equivalents = Equivalents::default();
-        for policy in policies.iter() {
-            self.policy(policy, &mut equivalents, &answers, request).await?;
-        }
-        if let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
-            request.rounds.pause(NAME, &now);
-        }
-        Ok(())
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let policies = self.configured.policies();
+            let Some(now) = request.object.as_ref().filter(|_| !policies.is_empty()).map(|draft| draft.json().clone()) else {
+                return Ok(());
+            };
+            if is_exempt(request) {
+                return Ok(());
+            }
+            request.rounds.resume(NAME, &now);
+            let (own, user) = (own_resource(request), request.user);
+            let answers = Answers::new(self.authorizer.as_ref(), user, own);
+            let mut equivalents = Equivalents::default();
+            for policy in policies.iter() {
+                self.policy(policy, &mut equivalents, &answers, request).await?;
+            }
+            if let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
+                request.rounds.pause(NAME, &now);
+            }
+            Ok(())
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::StatusError;
 use api::admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding};
-use async_trait::async_trait;
+use base::Boxed;
 use cel::{Env, Program, Type};
 use kinds::expressions;
 use serde_json::{Value, json};
@@ -184,7 +184,6 @@ fn act(policy: &Policy<Work>, binding: &Binding, denial: &Denial, request: &Admi
     }
 }
 
-#[async_trait]
 impl Plugin for Validating {
     fn name(&self) -> &'static str {
         "ValidatingAdmissionPolicy"
@@ -195,21 +194,23 @@ impl Plugin for Validating {
         tasks.spawn_restarting("apiserver-policy-types", move || types::keep(client.clone(), objects.clone()));
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let policies = self.configured.policies();
-        if policies.is_empty() || is_exempt(request) {
-            return Ok(());
-        }
-        let answers = Answers::new(self.authorizer.as_ref(), request.user, own_resource(request));
-        let (mut equivalents, mut outcome) = (Equivalents::default(), Outcome::default());
-        for policy in policies.iter() {
-            self.policy(policy, &mut equivalents, &answers, request, &mut outcome).await?;
-        }
-        if !outcome.failures.is_empty() {
-            outcome.failures.truncate(MOST_FAILURES);
-            request.record.annotate(FAILURES, Value::Array(outcome.failures).to_string());
-        }
-        outcome.denied.map_or(Ok(()), |(message, reason)| Err(refusal(request, message, reason)))
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let policies = self.configured.policies();
+            if policies.is_empty() || is_exempt(request) {
+                return Ok(());
+            }
+            let answers = Answers::new(self.authorizer.as_ref(), request.user, own_resource(request));
+            let (mut equivalents, mut outcome) = (Equivalents::default(), Outcome::default());
+            for policy in policies.iter() {
+                self.policy(policy, &mut equivalents, &answers, request, &mut outcome).await?;
+            }
+            if !outcome.failures.is_empty() {
+                outcome.failures.truncate(MOST_FAILURES);
+                request.record.annotate(FAILURES, Value::Array(outcome.failures).to_string());
+            }
+            outcome.denied.map_or(Ok(()), |(message, reason)| Err(refusal(request, message, reason)))
+        })
     }
 }
 

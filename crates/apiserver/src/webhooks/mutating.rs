@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::StatusError;
 use api::admissionregistration::v1::MutatingWebhookConfiguration;
-use async_trait::async_trait;
+use base::Boxed;
 use serde_json::{Value, json};
 
 use super::call::{Refusal, Versioned, answered, ask, concerns, unanswered, wants};
@@ -30,40 +30,41 @@ impl Mutating {
     }
 }
 
-#[async_trait]
 impl Plugin for Mutating {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    async fn mutate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let hooks = self.0.hooks::<MutatingWebhookConfiguration>();
-        if hooks.is_empty() || is_exempt(request.info) {
-            return Ok(());
-        }
-        let (mut equivalents, mut has_asked) = (Equivalents::default(), false);
-        for (index, hook) in hooks.iter().enumerate() {
-            let Some(resource) = concerns(hook, &mut equivalents, &self.0.objects, request).await? else { continue };
-            let versioned = Versioned::new(&self.0.callouts, request, resource).await?;
-            if !wants(hook, self.0.authorizer.as_ref(), request, &versioned).await? {
-                continue;
+    fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let hooks = self.0.hooks::<MutatingWebhookConfiguration>();
+            if hooks.is_empty() || is_exempt(request.info) {
+                return Ok(());
             }
-            if !has_asked && let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
-                request.rounds.resume(NAME, &now);
-            }
-            has_asked = true;
-            let who = format!("{}/{index}", hook.configuration);
-            if request.rounds.asks(&who) {
-                self.step(hook, index, request, versioned).await?;
-                if hook.is_reinvoked {
-                    request.rounds.answered(who);
+            let (mut equivalents, mut has_asked) = (Equivalents::default(), false);
+            for (index, hook) in hooks.iter().enumerate() {
+                let Some(resource) = concerns(hook, &mut equivalents, &self.0.objects, request).await? else { continue };
+                let versioned = Versioned::new(&self.0.callouts, request, resource).await?;
+                if !wants(hook, self.0.authorizer.as_ref(), request, &versioned).await? {
+                    continue;
+                }
+                if !has_asked && let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
+                    request.rounds.resume(NAME, &now);
+                }
+                has_asked = true;
+                let who = format!("{}/{index}", hook.configuration);
+                if request.rounds.asks(&who) {
+                    self.step(hook, index, request, versioned).await?;
+                    if hook.is_reinvoked {
+                        request.rounds.answered(who);
+                    }
                 }
             }
-        }
-        if has_asked && let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
-            request.rounds.pause(NAME, &now);
-        }
-        Ok(())
+            if has_asked && let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
+                request.rounds.pause(NAME, &now);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::StatusError;
 use api::admissionregistration::v1::ValidatingWebhookConfiguration;
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::call::{Refusal, Versioned, answered, ask, concerns, unanswered, wants};
 use super::configured::{Configured, Hook};
@@ -25,39 +25,40 @@ impl Validating {
     }
 }
 
-#[async_trait]
 impl Plugin for Validating {
     fn name(&self) -> &'static str {
         "ValidatingAdmissionWebhook"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let hooks = self.0.hooks::<ValidatingWebhookConfiguration>();
-        if hooks.is_empty() || is_exempt(request.info) {
-            return Ok(());
-        }
-        let mut equivalents = Equivalents::default();
-        let mut asked: Vec<(&Hook, Arc<Versioned>)> = Vec::new();
-        for hook in hooks.iter() {
-            let Some(resource) = concerns(hook, &mut equivalents, &self.0.objects, request).await? else { continue };
-            let known = asked.iter().map(|(_, versioned)| versioned).find(|known| Arc::ptr_eq(&known.resource, &resource)).cloned();
-            let versioned = match known {
-                Some(known) => known,
-                None => Arc::new(Versioned::new(&self.0.callouts, request, resource).await?),
-            };
-            if wants(hook, self.0.authorizer.as_ref(), request, &versioned).await? {
-                asked.push((hook, versioned));
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let hooks = self.0.hooks::<ValidatingWebhookConfiguration>();
+            if hooks.is_empty() || is_exempt(request.info) {
+                return Ok(());
             }
-        }
-        let request = &*request;
-        if asked.is_empty() {
-            return Ok(());
-        }
-        let started = base::clock::monotonic();
-        let answers = asked.iter().enumerate().map(|(index, (hook, versioned))| judge(hook, index, request, versioned, &self.1));
-        let answers = futures::future::join_all(answers).await;
-        request.record.wait(started.elapsed());
-        answers.into_iter().collect()
+            let mut equivalents = Equivalents::default();
+            let mut asked: Vec<(&Hook, Arc<Versioned>)> = Vec::new();
+            for hook in hooks.iter() {
+                let Some(resource) = concerns(hook, &mut equivalents, &self.0.objects, request).await? else { continue };
+                let known = asked.iter().map(|(_, versioned)| versioned).find(|known| Arc::ptr_eq(&known.resource, &resource)).cloned();
+                let versioned = match known {
+                    Some(known) => known,
+                    None => Arc::new(Versioned::new(&self.0.callouts, request, resource).await?),
+                };
+                if wants(hook, self.0.authorizer.as_ref(), request, &versioned).await? {
+                    asked.push((hook, versioned));
+                }
+            }
+            let request = &*request;
+            if asked.is_empty() {
+                return Ok(());
+            }
+            let started = base::clock::monotonic();
+            let answers = asked.iter().enumerate().map(|(index, (hook, versioned))| judge(hook, index, request, versioned, &self.1));
+            let answers = futures::future::join_all(answers).await;
+            request.record.wait(started.elapsed());
+            answers.into_iter().collect()
+        })
     }
 }
 

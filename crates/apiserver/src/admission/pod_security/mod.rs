@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use api::core::v1::{Namespace, Pod, PodSpec};
 use api::{FieldErrors, StatusError};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid, templates};
 use crate::Objects;
@@ -170,24 +170,25 @@ fn matters(old: &Pod, new: &Pod) -> bool {
     images(old) != images(new)
 }
 
-#[async_trait]
 impl Plugin for PodSecurity {
     fn name(&self) -> &'static str {
         "PodSecurity"
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if !matches!(request.operation, Operation::Create | Operation::Update) {
-            return Ok(());
-        }
-        match (request.info.group, request.info.resource, request.subresource) {
-            ("", "pods", "" | "ephemeralcontainers" | "resize") => self.pod(request),
-            ("", "namespaces", "") => self.namespace(request),
-            (_, _, "") => {
-                self.template(request);
-                Ok(())
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if !matches!(request.operation, Operation::Create | Operation::Update) {
+                return Ok(());
             }
-            _ => Ok(()),
-        }
+            match (request.info.group, request.info.resource, request.subresource) {
+                ("", "pods", "" | "ephemeralcontainers" | "resize") => self.pod(request),
+                ("", "namespaces", "") => self.namespace(request),
+                (_, _, "") => {
+                    self.template(request);
+                    Ok(())
+                }
+                _ => Ok(()),
+            }
+        })
     }
 }

@@ -11,7 +11,7 @@ use api::StatusError;
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use api::quantity::Amount;
 use api::quota::{self, Usage};
-use async_trait::async_trait;
+use base::Boxed;
 
 pub use self::ledger::Charge;
 use self::ledger::{Ledger, Refusal};
@@ -95,7 +95,6 @@ fn added(request: &AdmissionRequest<'_>, new: &dyn kinds::Object) -> Usage {
     delta
 }
 
-#[async_trait]
 impl Plugin for ResourceQuotas {
     fn name(&self) -> &'static str {
         "ResourceQuota"
@@ -105,20 +104,22 @@ impl Plugin for ResourceQuotas {
         self.ledger.connect(client, tasks);
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        if request.namespace.is_empty() || !counts(request) {
-            return Ok(());
-        }
-        let (delta, names) = self.concerned(request)?;
-        let charged = names.iter().map(|name| self.ledger.charge(request.namespace, name, &delta, request.dry_run));
-        // All of them, then the first refusal by name: what others have taken is given back when it is dropped.
-        for charge in futures::future::join_all(charged).await {
-            match charge {
-                Ok(charge) => request.charges.extend(charge),
-                Err(Refusal::Exceeded(cause)) => return Err(forbid(request, cause)),
-                Err(Refusal::Failed(error)) => return Err(error),
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            if request.namespace.is_empty() || !counts(request) {
+                return Ok(());
             }
-        }
-        Ok(())
+            let (delta, names) = self.concerned(request)?;
+            let charged = names.iter().map(|name| self.ledger.charge(request.namespace, name, &delta, request.dry_run));
+            // All of them, then the first refusal by name: what others have taken is given back when it is dropped.
+            for charge in futures::future::join_all(charged).await {
+                match charge {
+                    Ok(charge) => request.charges.extend(charge),
+                    Err(Refusal::Exceeded(cause)) => return Err(forbid(request, cause)),
+                    Err(Refusal::Failed(error)) => return Err(error),
+                }
+            }
+            Ok(())
+        })
     }
 }

@@ -221,10 +221,11 @@ mod tests {
     /// Verbs with the names that they are allowed for.
     struct Only(&'static [(&'static str, &'static str)]);
 
-    #[async_trait::async_trait]
     impl Authorizer for Only {
-        async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-            if self.0.contains(&(asked.verb, asked.name)) { Decision::ALLOW } else { Decision::NoOpinion(String::new()) }
+        fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> base::Boxed<'a, Decision> {
+            Box::pin(async move {
+                if self.0.contains(&(asked.verb, asked.name)) { Decision::ALLOW } else { Decision::NoOpinion(String::new()) }
+            })
         }
     }
 

@@ -12,7 +12,7 @@ mod websocket_token;
 use std::sync::Arc;
 
 use api::StatusError;
-use async_trait::async_trait;
+use base::Boxed;
 use base::clock;
 use hashbrown::HashMap;
 use http::HeaderMap;
@@ -117,16 +117,17 @@ impl Chain {
     }
 }
 
-#[async_trait]
 impl Authenticator for Chain {
-    async fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>, StatusError> {
-        self.identify(parts).await
+    fn authenticate<'a>(&'a self, parts: &'a mut Parts) -> Boxed<'a, Result<Arc<UserInfo>, StatusError>> {
+        Box::pin(async move { self.identify(parts).await })
     }
 
-    async fn impersonate(&self, parts: &Parts, asked: &Attributes<'_>) -> Result<Option<Other>, StatusError> {
-        let Some(wanted) = impersonation::wanted(&parts.headers)? else { return Ok(None) };
-        let (user, by) = wanted.apply(asked, self.authorizer.as_ref(), self.narrowly).await?;
-        Ok(Some(Other { user: Arc::new(user), by }))
+    fn impersonate<'a>(&'a self, parts: &'a Parts, asked: &'a Attributes<'_>) -> Boxed<'a, Result<Option<Other>, StatusError>> {
+        Box::pin(async move {
+            let Some(wanted) = impersonation::wanted(&parts.headers)? else { return Ok(None) };
+            let (user, by) = wanted.apply(asked, self.authorizer.as_ref(), self.narrowly).await?;
+            Ok(Some(Other { user: Arc::new(user), by }))
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::StatusError;
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef};
-use async_trait::async_trait;
+use base::Boxed;
 
 use super::policy::{GROUP, on, urls};
 use super::rules::{compact, show, uncovered};
@@ -89,7 +89,6 @@ fn forbid(request: &AdmissionRequest<'_>, cause: &str) -> StatusError {
     StatusError::forbidden(request.info.group, request.info.resource, request.name, cause)
 }
 
-#[async_trait]
 impl Plugin for Escalation {
     fn name(&self) -> &'static str {
         "RBACEscalation"
@@ -99,36 +98,38 @@ impl Plugin for Escalation {
         Some(GROUP)
     }
 
-    async fn validate(&self, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
-        let writes = matches!(request.operation, Operation::Create | Operation::Update);
-        if !writes || request.info.group != GROUP || request.user.is_in(MASTERS) {
-            return Ok(());
-        }
-        if let Some(new) = request.get::<ClusterRole>() {
-            if request.old::<ClusterRole>().is_some_and(|old| old.rules == new.rules && old.aggregation_rule == new.aggregation_rule) {
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let writes = matches!(request.operation, Operation::Create | Operation::Update);
+            if !writes || request.info.group != GROUP || request.user.is_in(MASTERS) {
                 return Ok(());
             }
-            let rules = new.rules.as_deref().unwrap_or_default();
-            return self.role(request, rules, new.aggregation_rule.is_some()).await;
-        }
-        if let Some(new) = request.get::<Role>() {
-            if request.old::<Role>().is_some_and(|old| old.rules == new.rules) {
-                return Ok(());
+            if let Some(new) = request.get::<ClusterRole>() {
+                if request.old::<ClusterRole>().is_some_and(|old| old.rules == new.rules && old.aggregation_rule == new.aggregation_rule) {
+                    return Ok(());
+                }
+                let rules = new.rules.as_deref().unwrap_or_default();
+                return self.role(request, rules, new.aggregation_rule.is_some()).await;
             }
-            return self.role(request, new.rules.as_deref().unwrap_or_default(), false).await;
-        }
-        if let Some(new) = request.get::<ClusterRoleBinding>() {
-            if request.old::<ClusterRoleBinding>().is_some_and(|old| old.role_ref == new.role_ref && old.subjects == new.subjects) {
-                return Ok(());
+            if let Some(new) = request.get::<Role>() {
+                if request.old::<Role>().is_some_and(|old| old.rules == new.rules) {
+                    return Ok(());
+                }
+                return self.role(request, new.rules.as_deref().unwrap_or_default(), false).await;
             }
-            return self.binding(request, &new.role_ref).await;
-        }
-        if let Some(new) = request.get::<RoleBinding>() {
-            if request.old::<RoleBinding>().is_some_and(|old| old.role_ref == new.role_ref && old.subjects == new.subjects) {
-                return Ok(());
+            if let Some(new) = request.get::<ClusterRoleBinding>() {
+                if request.old::<ClusterRoleBinding>().is_some_and(|old| old.role_ref == new.role_ref && old.subjects == new.subjects) {
+                    return Ok(());
+                }
+                return self.binding(request, &new.role_ref).await;
             }
-            return self.binding(request, &new.role_ref).await;
-        }
-        Ok(())
+            if let Some(new) = request.get::<RoleBinding>() {
+                if request.old::<RoleBinding>().is_some_and(|old| old.role_ref == new.role_ref && old.subjects == new.subjects) {
+                    return Ok(());
+                }
+                return self.binding(request, &new.role_ref).await;
+            }
+            Ok(())
+        })
     }
 }

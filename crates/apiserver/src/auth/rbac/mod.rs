@@ -13,7 +13,7 @@ mod tests;
 use std::sync::Arc;
 
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
-use async_trait::async_trait;
+use base::Boxed;
 use parking_lot::{Mutex, RwLock};
 
 pub use bootstrap::bootstrap;
@@ -75,12 +75,13 @@ impl Rbac {
     }
 }
 
-#[async_trait]
 impl Authorizer for Rbac {
-    async fn authorize(&self, asked: &Attributes<'_>) -> Decision {
-        match self.index().authorize(asked) {
-            Ok(reason) => Decision::Allow(Some(reason)),
-            Err(reason) => Decision::NoOpinion(reason),
-        }
+    fn authorize<'a>(&'a self, asked: &'a Attributes<'_>) -> Boxed<'a, Decision> {
+        Box::pin(async move {
+            match self.index().authorize(asked) {
+                Ok(reason) => Decision::Allow(Some(reason)),
+                Err(reason) => Decision::NoOpinion(reason),
+            }
+        })
     }
 }
