@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
+/// Never inlined: rustc would do so by itself with small functions, and each crate that names a type would have those of all its parts once more.
 fn implement(code: &mut String, found: &Struct) -> std::fmt::Result {
     let path = found.path.replacen("crate", "k8s_openapi", 1);
     let name = path.rsplit("::").next().unwrap_or_default();
@@ -45,12 +46,16 @@ fn implement(code: &mut String, found: &Struct) -> std::fmt::Result {
                  static ABOUT: About = About {{ name: {name:?}, kind: {kind}, fields: &{names:?}, required: &{:?} }};\n        \
                  &ABOUT\n    \
              }}\n    \
+             #[inline(never)]\n    \
              fn field(&self, at: usize) -> View<'_> {{\n        match at {{\n{views}            _ => View::None,\n        }}\n    }}\n    \
+             #[inline(never)]\n    \
              fn field_mut(&mut self, at: usize) -> Option<&mut dyn AnyPart> {{\n        match at {{\n{parts}            _ => None,\n        }}\n    }}\n    \
+             #[inline(never)]\n    \
              #[allow(clippy::identity_op, clippy::precedence)]\n    \
              fn given(&self) -> u64 {{ 0{given} }}\n\
          }}\n\
          impl Part for {path} {{\n    \
+             #[inline(never)]\n    \
              fn zero() -> Self {{ {zero} }}\n    \
              fn view(&self) -> View<'_> {{ View::Fields(self) }}\n    \
              fn slot(&mut self) -> Slot<'_> {{ Slot::Fields(self) }}\n\

@@ -33,7 +33,7 @@ use crate::resource_metrics;
 use crate::storage::{Storage, StorageOptions};
 use crate::table::Table;
 use crate::traces::Traces;
-use crate::transport::body::{Body, BoxError, request_body};
+use crate::transport::body::{Body, BoxError, RequestBody, request_body};
 use crate::transport::edge::Edge;
 use crate::transport::tls::{self, TlsError};
 
@@ -307,7 +307,14 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
+        self.answer(request.map(request_body))
+    }
+}
+
+impl Service {
+    /// Not generic: whoever calls the service would have the whole pipeline made once more.
+    fn answer(&self, request: Request<RequestBody>) -> base::Boxed<'static, Result<Response<Body>, Infallible>> {
         let core = self.core.clone();
-        Box::pin(async move { Ok(pipeline::handle(core, request.map(request_body)).await) })
+        Box::pin(async move { Ok(pipeline::handle(core, request).await) })
     }
 }

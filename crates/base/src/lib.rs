@@ -1,4 +1,4 @@
-//! What every component needs and that knows nothing of Kubernetes: the clock, addresses, backoff, supervised tasks, threads for connections, log set-up, what the process uses, flags that others have.
+//! What every component needs and that knows nothing of Kubernetes: the clock, addresses, backoff, supervised tasks, threads for connections, sorting, log set-up, what the process uses, flags that others have.
 
 pub mod address;
 pub mod backoff;
@@ -9,6 +9,7 @@ pub mod duration;
 pub mod flags;
 pub mod lanes;
 pub mod logging;
+pub mod order;
 pub mod polling;
 pub mod process;
 pub mod scrape;
@@ -17,4 +18,5 @@ pub mod times;
 
 pub use backoff::Backoff;
 pub use lanes::Lanes;
+pub use order::Order;
 pub use tasks::{Boxed, Tasks};

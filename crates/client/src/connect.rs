@@ -13,6 +13,7 @@ use kube::client::{Body, ConfigExt};
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tower::{BoxError, Service, ServiceBuilder, ServiceExt};
 
 use crate::limit::TokenBucket;
@@ -69,6 +70,13 @@ pub async fn config(path: &Path) -> Result<Config, ConnectError> {
     let named = |cause| ConnectError::Kubeconfig { path: path.display().to_string(), cause };
     let kubeconfig = Kubeconfig::read_from(path).map_err(named)?;
     Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(named)
+}
+
+/// For a server that no file names: `cluster` and `user` have the fields of a kubeconfig's.
+pub fn config_of(cluster: &Value, user: &Value) -> BoxFuture<'static, Result<Config, KubeconfigError>> {
+    let file = json!({ "clusters": [{ "name": "it", "cluster": cluster }], "users": [{ "name": "it", "user": user }],
+        "contexts": [{ "name": "it", "context": { "cluster": "it", "user": "it" } }], "current-context": "it" });
+    Box::pin(async move { Config::from_custom_kubeconfig(Kubeconfig::from_yaml(&file.to_string())?, &KubeConfigOptions::default()).await })
 }
 
 /// Connects as `config` says. Must be called within a Tokio runtime.

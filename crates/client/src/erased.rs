@@ -1,7 +1,6 @@
 //! Objects whose type only their readers know: what follows and keeps them is one piece of code for all types.
 
 use std::any::{Any, TypeId};
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use codec::Error;
@@ -9,7 +8,7 @@ use kube::Resource;
 
 use crate::meta::Object;
 
-pub trait AnyObject: Any + Debug + Send + Sync {
+pub trait AnyObject: Any + Send + Sync {
     fn meta(&self) -> &api::meta::v1::ObjectMeta;
 
     fn into_any(self: Arc<Self>) -> Arc<dyn Any + Send + Sync>;

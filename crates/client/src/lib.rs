@@ -21,7 +21,7 @@ mod trust;
 pub mod watch;
 
 pub use api::Api;
-pub use connect::{ConnectError, Executor, InProcessUser, config, from_config, from_kubeconfig, in_process};
+pub use connect::{ConnectError, Executor, InProcessUser, config, config_of, from_config, from_kubeconfig, in_process};
 pub use informer::{Common, Delta, Informer, Informers, Subscription};
 pub use kube::{self, Client, Resource, ResourceExt};
 pub use leader::{LeaderElector, LeaderOptions};

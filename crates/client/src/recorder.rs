@@ -49,8 +49,12 @@ pub struct Recorder {
 impl Recorder {
     /// `component` is `kubelet`, `deployment-controller`, ...; `host` the node's name or empty. Must be called within a Tokio runtime.
     pub fn new(client: Client, component: impl Into<String>, host: impl Into<String>) -> Self {
+        Self::of(Writer { client, component: component.into(), host: host.into() })
+    }
+
+    /// Not generic, so that the task's code is made here.
+    fn of(writer: Writer) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let writer = Writer { client, component: component.into(), host: host.into() };
         Tasks::new().spawn("event recorder", writer.run(receiver));
         Self { sender, dropped: Arc::default() }
     }

@@ -10,10 +10,9 @@ use api::meta::v1::ObjectMeta;
 use client::{Api, Client, ConnectError};
 use http::{HeaderValue, Request, header};
 use jiff::Timestamp;
-use kube::Config;
 use kube::api::PostParams;
 use kube::client::Body;
-use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
+use kube::config::AuthInfo;
 use tokio::sync::Mutex;
 use tower::BoxError;
 
@@ -28,9 +27,7 @@ const TOKEN_SECONDS: i64 = 3600;
 /// Connects as the flags say. `--kubeconfig` is needed.
 pub async fn connect(options: &Options) -> Result<Clients, ConnectError> {
     let path = options.kubeconfig.as_deref().unwrap_or(Path::new(""));
-    let named = |cause| ConnectError::Kubeconfig { path: path.display().to_string(), cause };
-    let kubeconfig = Kubeconfig::read_from(path).map_err(named)?;
-    let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(named)?;
+    let config = client::config(path).await?;
     let qps = (options.kube_api_qps > 0.0).then_some(options.kube_api_qps);
     let root = client::from_config(config.clone(), AGENT, qps)?;
     if !options.use_service_account_credentials {

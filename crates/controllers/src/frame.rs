@@ -8,7 +8,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Tasks;
+use base::{Boxed, Tasks};
 use client::WorkQueue;
 use futures::FutureExt;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -132,43 +132,63 @@ impl Metrics {
 
 /// Runs a controller with so many workers until the tasks are stopped. Returns at once.
 pub fn run<C: Controller>(controller: C, workers: usize, tasks: &Tasks, metrics: &Metrics) {
-    let controller = Arc::new(controller);
     let queue = WorkQueue::new();
     controller.watch(&queue);
-    let loops = Loop { controller, queue, metrics: metrics.clone() };
-    for _ in 0..workers.max(1) {
-        let loops = loops.clone();
-        tasks.spawn_restarting("controller", move || loops.clone().work());
+    Loop { controller: Arc::new(controller), queue, metrics: metrics.clone() }.start(workers, tasks);
+}
+
+/// A controller whose type is not known, so that the loop is made once for each type of key.
+trait AnyController<K>: Send + Sync {
+    fn own_name(&self) -> &'static str;
+
+    fn filled(&self) -> Boxed<'_, ()>;
+
+    fn look<'a>(&'a self, key: &'a K) -> Boxed<'a, Result<Next>>;
+}
+
+impl<C: Controller> AnyController<C::Key> for C {
+    fn own_name(&self) -> &'static str {
+        self.name()
+    }
+
+    fn filled(&self) -> Boxed<'_, ()> {
+        Box::pin(self.synced())
+    }
+
+    fn look<'a>(&'a self, key: &'a C::Key) -> Boxed<'a, Result<Next>> {
+        Box::pin(self.reconcile(key))
     }
 }
 
-struct Loop<C: Controller> {
-    controller: Arc<C>,
-    queue: WorkQueue<C::Key>,
+#[derive(Clone)]
+struct Loop<K> {
+    controller: Arc<dyn AnyController<K>>,
+    queue: WorkQueue<K>,
     metrics: Metrics,
 }
 
-impl<C: Controller> Clone for Loop<C> {
-    fn clone(&self) -> Self {
-        Self { controller: self.controller.clone(), queue: self.queue.clone(), metrics: self.metrics.clone() }
+impl<K: Clone + Eq + Hash + fmt::Display + fmt::Debug + Send + Sync + 'static> Loop<K> {
+    fn start(self, workers: usize, tasks: &Tasks) {
+        for _ in 0..workers.max(1) {
+            let own = self.clone();
+            tasks.spawn_restarting("controller", move || own.clone().work());
+        }
     }
-}
 
-impl<C: Controller> Loop<C> {
     async fn work(self) {
-        self.controller.synced().await;
-        let name = Name { name: self.controller.name() };
+        self.controller.filled().await;
+        let name = Name { name: self.controller.own_name() };
         while let Some(key) = self.queue.get().await {
             let started = base::clock::monotonic();
             let span = tracing::debug_span!("reconcile", controller = name.name, key = %key);
-            let outcome = AssertUnwindSafe(self.controller.reconcile(&key)).catch_unwind().instrument(span).await;
+            let outcome = AssertUnwindSafe(self.controller.look(&key)).catch_unwind().instrument(span).await;
             self.metrics.duration.get_or_create(&name).observe(started.elapsed().as_secs_f64());
             self.settle(&name, &key, outcome);
             self.metrics.depth.get_or_create(&name).set(i64::try_from(self.queue.len()).unwrap_or(i64::MAX));
         }
     }
 
-    fn settle(&self, name: &Name, key: &C::Key, outcome: std::thread::Result<Result<Next>>) {
+    fn settle(&self, name: &Name, key: &K, outcome: std::thread::Result<Result<Next>>) {
         let mut rest = Duration::ZERO;
         match outcome {
             Ok(Ok(next)) => {

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use base::Order;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::RwLock;
@@ -79,7 +80,7 @@ impl Records {
         let index = self.index.read();
         let names = index.reverse.get(ip).into_iter().flatten();
         let mut names: Vec<String> = names.map(|(_, name)| name.clone()).collect();
-        names.sort();
+        names.order();
         names
     }
 

@@ -12,7 +12,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use pki::tls::ClientAuth;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
@@ -198,7 +197,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, door: Door) -> Result<(
         let way = door.state.view.read().way(Traffic::Tcp.at(port))?;
         return way.pass(stream).await;
     }
-    let Some(acceptor) = door.tls else { return serve(stream, entrance, door.state).await };
+    let Some(acceptor) = door.tls else { return serve(Box::new(stream), entrance, door.state).await };
     // Nothing of a view is kept while a connection lasts: there may be thousands by then.
     if door.state.view.read().routes.has_streams(port) {
         let name = in_time(stream::server_name(&stream)).await?;
@@ -210,7 +209,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, door: Door) -> Result<(
         }
     }
     let stream = in_time(async { acceptor.accept(stream).await.map_err(|error| format!("TLS: {error}")) }).await?;
-    serve(stream, entrance, door.state).await
+    serve(Box::new(stream), entrance, door.state).await
 }
 
 /// A handshake, or a part of one.
@@ -218,10 +217,7 @@ async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, 
     tokio::time::timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| "the TLS handshake took too long".to_owned())?
 }
 
-async fn serve<S>(stream: S, entrance: Entrance, state: Arc<State>) -> Result<(), String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+async fn serve(stream: wire::Stream, entrance: Entrance, state: Arc<State>) -> Result<(), String> {
     let place = Arc::new((state, entrance));
     let service = service_fn(move |request| {
         let place = place.clone();

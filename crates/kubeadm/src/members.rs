@@ -6,9 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use api::core::v1::Pod;
 use client::{Api, Client};
-use kube::Config;
 use kube::api::ListParams;
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 
 use crate::connection;
@@ -57,14 +55,9 @@ pub async fn among(certificates: &Path, urls: &[String]) -> Result<Etcd> {
 impl Etcd {
     async fn connect(certificates: &Path, url: &str) -> Result<Self> {
         let file = |name: &str| certificates.join("etcd").join(name).display().to_string();
-        let config = json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": "etcd",
-            "clusters": [{ "name": "etcd", "cluster": { "server": url, "certificate-authority": file("ca.crt") } }],
-            "users": [{ "name": "etcd", "user": { "client-certificate": file("healthcheck-client.crt"), "client-key": file("healthcheck-client.key") } }],
-            "contexts": [{ "name": "etcd", "context": { "cluster": "etcd", "user": "etcd" } }],
-        });
-        let config: Kubeconfig = serde_json::from_value(config)?;
-        let config = Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
+        let cluster = json!({ "server": url, "certificate-authority": file("ca.crt") });
+        let user = json!({ "client-certificate": file("healthcheck-client.crt"), "client-key": file("healthcheck-client.key") });
+        let config = client::config_of(&cluster, &user).await?;
         Ok(Self(client::from_config(config, connection::AGENT, None)?))
     }
 

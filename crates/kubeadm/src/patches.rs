@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
+use base::Order;
 use serde_json::Value;
 
 use crate::config::documents::split;
@@ -65,7 +66,7 @@ impl Patches {
         let entries =
             std::fs::read_dir(folder).with_context(|| format!("could not list patch files for path {:?}", folder.display().to_string()))?;
         let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect();
-        files.sort();
+        files.order();
         let mut found = Vec::new();
         for path in files {
             let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -76,7 +77,7 @@ impl Patches {
             let text =
                 std::fs::read_to_string(&path).with_context(|| format!("could not read the file {:?}", path.display().to_string()))?;
             for part in split(&text) {
-                let value: Value = serde_saphyr::from_str(&part).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+                let value: Value = yaml::value(&part).map_err(|error| anyhow!("{}: {error}", path.display()))?;
                 // Before a first `---`, or comments only. As a patch it would take all away.
                 if value.is_null() {
                     continue;

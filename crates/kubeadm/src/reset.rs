@@ -4,6 +4,7 @@ use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use base::Order;
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::Value;
 
@@ -212,7 +213,7 @@ impl Plan {
         }
         let mut peer_url = None;
         if let Some(text) = &etcd {
-            let pod: Value = serde_saphyr::from_str(text).unwrap_or_default();
+            let pod: Value = yaml::value(text).unwrap_or_default();
             folders.push(data_dir(&pod).unwrap_or(ETCD_DATA).to_owned());
             peer_url = flag(&pod, "initial-advertise-peer-urls").map(str::to_owned);
         }
@@ -284,7 +285,7 @@ pub fn unmount_below(folder: &Path) -> Result<()> {
         .map(|field| PathBuf::from(unescape(field)))
         .filter(|point| point.starts_with(folder) && point != folder)
         .collect();
-    points.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
+    points.order_by_key(|point| std::cmp::Reverse(point.components().count()));
     for point in points {
         rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH).with_context(|| format!("unmounting {}", point.display()))?;
     }

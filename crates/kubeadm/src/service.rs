@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use base::Order;
 use serde_json::Value;
 
 use crate::components::has_systemd;
@@ -177,7 +178,7 @@ pub fn flag(root: &Root, name: &str) -> Result<Option<String>> {
 /// The control group below which the kubelet puts its pods.
 pub fn cgroup_root(root: &Root) -> Result<String> {
     let flags = further_arguments(root)?;
-    let config: Value = serde_saphyr::from_str(&root.read(CONFIG)?.unwrap_or_default()).unwrap_or_default();
+    let config: Value = yaml::value(&root.read(CONFIG)?.unwrap_or_default()).unwrap_or_default();
     let flag = flags.iter().rev().find_map(|flag| flag.strip_prefix("--cgroup-root="));
     let told = flag.or_else(|| config["cgroupRoot"].as_str()).unwrap_or_default();
     Ok(if told.is_empty() { "/" } else { told }.to_owned())
@@ -189,7 +190,7 @@ const IMAGES: &str = "/var/lib/kubelet/kubeadm-images";
 pub fn remember_images(root: &Root, names: &[String]) -> Result<()> {
     let mut known = given_images(root)?;
     known.extend(names.iter().cloned());
-    known.sort();
+    known.order();
     known.dedup();
     root.write(IMAGES, &format!("{}\n", known.join("\n")), 0o644)
 }

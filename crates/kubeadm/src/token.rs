@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result, ensure};
 use api::core::v1::Secret;
+use base::Order;
 use client::{Api, Client};
 use codec::Codec;
 use kube::api::PostParams;
@@ -167,7 +168,7 @@ pub fn from_secret(secret: &Secret) -> Result<BootstrapToken> {
         .filter_map(|(key, value)| key.strip_prefix("usage-bootstrap-").filter(|_| value == "true"))
         .map(str::to_owned)
         .collect();
-    usages.sort();
+    usages.order();
     Ok(BootstrapToken {
         token: token.to_string(),
         description: word("description"),

@@ -66,7 +66,7 @@ pub async fn cluster_configuration(client: &Client) -> Result<ClusterConfigurati
 
 pub async fn kubelet_configuration(client: &Client) -> Result<Value> {
     let text = text(client, KUBELET, "kubelet").await?;
-    serde_saphyr::from_str(&text).map_err(|error| anyhow!("the ConfigMap kube-system/{KUBELET}: {error}"))
+    yaml::value(&text).map_err(|error| anyhow!("the ConfigMap kube-system/{KUBELET}: {error}"))
 }
 
 fn cipher(key: &str) -> Result<LessSafeKey> {

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use base::Order;
 use serde_json::Value;
 
 use crate::failure::together;
@@ -119,7 +120,7 @@ fn expanded(name: &str) -> Result<Vec<PathBuf>> {
     })?;
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| matches(pattern, name));
     let mut found: Vec<PathBuf> = names.map(|name| folder.map_or_else(|| PathBuf::from(&name), |folder| folder.join(&name))).collect();
-    found.sort();
+    found.order();
     if found.is_empty() { Err(missing()) } else { Ok(found) }
 }
 
@@ -154,7 +155,7 @@ fn walk(folder: &Path, recursive: bool, found: &mut Vec<PathBuf>) -> Result<()> 
     let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let mut entries: Vec<PathBuf> =
         entries.with_context(|| format!("error reading {:?}", folder.display()))?.iter().map(std::fs::DirEntry::path).collect();
-    entries.sort();
+    entries.order();
     for entry in entries {
         if entry.is_dir() {
             if recursive {

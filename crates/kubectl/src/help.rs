@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use base::Order;
+
 use crate::command::Command;
 use crate::flags::{Flag, Takes};
 
@@ -28,7 +30,7 @@ pub fn text(path: &[&'static Command]) -> String {
     }
     let mut flags: Vec<&Flag> = command.own_flags().collect();
     if !flags.is_empty() {
-        flags.sort_by_key(|flag| flag.name);
+        flags.order_by_key(|flag| flag.name);
         out += "\nOptions:\n";
         out += &flags.into_iter().map(described).collect::<Vec<_>>().join("\n");
     }

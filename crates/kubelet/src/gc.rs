@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Order;
 use client::EventType;
 use k8s_cri::v1 as pb;
 use tokio::time::Instant;
@@ -142,7 +143,7 @@ fn to_remove(
     let mut unused: Vec<(&pb::Image, Option<Instant>, Instant)> =
         list.iter().filter_map(|image| uses.0.get(&image.id).map(|(first, last)| (image, *last, *first))).collect();
     unused.retain(|(_, last, first)| *last != Some(now) && now.duration_since(*first) >= min_age);
-    unused.sort_by_key(|(_, last, first)| (last.unwrap_or(*first), *first));
+    unused.order_by_key(|(_, last, first)| (last.unwrap_or(*first), *first));
     let mut left = wanted;
     let mut out = Vec::new();
     for (image, last, first) in unused {

@@ -5,6 +5,8 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use base::Order;
+
 use crate::context::Context;
 use crate::pods::Workers;
 use crate::runtime::Cri;
@@ -98,7 +100,7 @@ pub fn rotated(log: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder)?.filter_map(Result::ok).map(|entry| entry.path());
     let is_of_log = |file: &PathBuf| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&prefix));
     let mut out: Vec<PathBuf> = entries.filter(is_of_log).collect();
-    out.sort();
+    out.order();
     Ok(out)
 }
 

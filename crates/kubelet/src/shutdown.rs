@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::Order;
 use client::EventType;
 use host::systemd::Systemd;
 use host::systemd::logind::{self, Logind};
@@ -47,7 +48,7 @@ pub fn stages(config: &KubeletConfiguration) -> Vec<Stage> {
         stages.push(Stage { priority: 0, seconds: seconds(all.saturating_sub(critical)) });
         stages.push(Stage { priority: CRITICAL, seconds: seconds(critical) });
     }
-    stages.sort_by_key(|stage| stage.priority);
+    stages.order_by_key(|stage| stage.priority);
     stages
 }
 

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::core::v1::{ContainerStatus, Pod, PodStatus};
+use base::Order;
 use client::{Api, Client, Informer, WorkQueue};
 use codec::text::{comma, write_name, write_text};
 use codec::{Codec, Cursor};
@@ -158,7 +159,7 @@ pub fn same(shown: &PodStatus, wanted: &PodStatus) -> bool {
     let facts = |status: &PodStatus| -> Vec<(String, String, Option<String>)> {
         let own = status.conditions.iter().flatten().filter(|condition| is_own(condition));
         let mut list: Vec<_> = own.map(|c| (c.type_.clone(), c.status.clone(), c.reason.clone())).collect();
-        list.sort();
+        list.order();
         list
     };
     shown.phase == wanted.phase

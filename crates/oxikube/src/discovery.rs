@@ -125,7 +125,8 @@ async fn inside(Believed { endpoint, ca_pem, credentials }: Believed, name: &str
     let mut data = map.data.unwrap_or_default();
     let common = Common::read(&data);
     let text = data.remove("ClusterConfiguration").context("the ConfigMap kube-system/kubeadm-config has no ClusterConfiguration")?;
-    let known: Configuration = serde_saphyr::from_str(&text).context("the ClusterConfiguration of kube-system/kubeadm-config")?;
+    let known: Configuration =
+        yaml::read(&text).map_err(anyhow::Error::msg).context("the ClusterConfiguration of kube-system/kubeadm-config")?;
     let taken = Api::<Node>::all(client).get_opt(name).await.context("asking whether the node's name is free")?;
     if taken.is_some_and(|node| is_ready(&node)) {
         bail!(

@@ -15,7 +15,7 @@ use k8s_cri::v1::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 /// containerd opens its socket a moment before it serves, and has no code for that (pkg/cri/instrument/instrumented_service.go, checkInitialized).
 const INITIALIZING: &str = "server is not initialized yet";
@@ -48,12 +48,7 @@ pub struct NetworkFolders {
 impl Runtime {
     /// Connects, and waits for a runtime that is just starting.
     pub async fn connect(socket: &Path) -> Result<Self> {
-        let path = socket.to_owned();
-        let connector = tower::service_fn(move |_| {
-            let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
-        });
-        let channel = Endpoint::from_static("http://cri").connect_with_connector(connector).await;
+        let channel = wire::grpc(wire::unnamed(), wire::unix(socket.to_owned())).await;
         let channel = channel.with_context(|| format!("connecting to {}", socket.display()))?;
         let started = base::clock::monotonic();
         loop {
@@ -162,7 +157,7 @@ impl Runtime {
 
 /// CRI-O serves its configuration beside CRI, for `crio status config` (server/inspect.go).
 async fn crios_configuration(socket: &Path) -> Result<String> {
-    let stream = TokioIo::new(UnixStream::connect(socket).await?);
+    let stream = TokioIo::new(Box::new(UnixStream::connect(socket).await?) as wire::Stream);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
     let request = http::Request::get("/config").header("host", "crio").body(Empty::<bytes::Bytes>::new())?;
     // The sender goes with the exchange, and the connection ends with it.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Order;
 use base::Tasks;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -89,7 +90,7 @@ pub fn checks(snapshot: &Snapshot) -> BTreeMap<u16, Check> {
     for service in snapshot.services.values().filter(|s| s.health_port != 0) {
         let usable = usable(service, snapshot.endpoints_of(&service.key).iter(), &snapshot.node);
         let mut ips: Vec<_> = usable.local.iter().map(|e| e.ip).collect();
-        ips.sort();
+        ips.order();
         ips.dedup();
         let check: &mut Check = checks.entry(service.health_port).or_insert_with(|| Check {
             namespace: service.key.namespace.clone(),

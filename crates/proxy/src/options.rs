@@ -244,8 +244,8 @@ impl Options {
 
     /// For `--write-config-to`: a file that means the same as the flags.
     pub fn written(&self) -> Result<String, ConfigError> {
-        let text = serde_saphyr::to_string(&self.as_file());
-        text.map_err(|error| ConfigError::Parse { path: self.write_config_to.clone().into(), message: error.to_string() })
+        let text = yaml::text(&serde_json::json!(self.as_file()));
+        text.map_err(|message| ConfigError::Parse { path: self.write_config_to.clone().into(), message })
     }
 
     fn as_file(&self) -> File {
@@ -299,8 +299,8 @@ impl Options {
 fn read_file(path: &Path) -> Result<File, ConfigError> {
     let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
     let parse = |message: String| ConfigError::Parse { path: path.to_owned(), message };
-    let mut file: File = serde_saphyr::from_str(&text).map_err(|e| parse(e.to_string()))?;
-    file.idle = idle::fields(&serde_saphyr::from_str(&text).map_err(|e| parse(e.to_string()))?);
+    let mut file: File = yaml::read(&text).map_err(parse)?;
+    file.idle = idle::fields(&yaml::value(&text).map_err(|e| parse(e.to_string()))?);
     if (file.api_version.as_str(), file.kind.as_str()) != (API_VERSION, KIND) {
         let message = format!(
             "is a {:?} of {:?}; kube-proxy reads KubeProxyConfiguration of kubeproxy.config.k8s.io/v1alpha1",

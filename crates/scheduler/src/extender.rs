@@ -11,7 +11,6 @@ use api::core::v1::Node;
 use client::Client;
 use client::known::KnownPod;
 use codec::Codec;
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 
 use self::answers::Answer;
@@ -62,13 +61,11 @@ impl Extender {
         let url = &self.file.url_prefix;
         let fault = |error: &dyn std::fmt::Display| SchedulerError::Config(format!("extender {url}: {error}"));
         let tls = self.file.tls_config.clone().unwrap_or_default();
-        let config = json!({ "clusters": [{ "name": "it", "cluster": { "server": url.trim_end_matches('/'), "insecure-skip-tls-verify": tls.insecure,
-                "tls-server-name": tls.server_name, "certificate-authority": tls.ca_file, "certificate-authority-data": tls.ca_data } }],
-            "users": [{ "name": "it", "user": { "client-certificate": tls.cert_file, "client-certificate-data": tls.cert_data,
-                "client-key": tls.key_file, "client-key-data": tls.key_data } }],
-            "contexts": [{ "name": "it", "context": { "cluster": "it", "user": "it" } }], "current-context": "it" });
-        let config: Kubeconfig = serde_json::from_value(config).map_err(|error| fault(&error))?;
-        let config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await.map_err(|error| fault(&error))?;
+        let cluster = json!({ "server": url.trim_end_matches('/'), "insecure-skip-tls-verify": tls.insecure, "tls-server-name": tls.server_name,
+            "certificate-authority": tls.ca_file, "certificate-authority-data": tls.ca_data });
+        let user = json!({ "client-certificate": tls.cert_file, "client-certificate-data": tls.cert_data, "client-key": tls.key_file,
+            "client-key-data": tls.key_data });
+        let config = client::config_of(&cluster, &user).await.map_err(|error| fault(&error))?;
         let client = client::from_config(config, "kube-scheduler", None).map_err(|error| fault(&error))?;
         Ok(self.client.get_or_init(|| client))
     }

@@ -46,7 +46,11 @@ pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// Serves until dropped.
-pub async fn serve(listener: TcpListener, handler: Handler) {
+pub fn serve(listener: TcpListener, handler: Handler) -> base::Boxed<'static, ()> {
+    Box::pin(accept(listener, handler))
+}
+
+async fn accept(listener: TcpListener, handler: Handler) {
     loop {
         let connection = match listener.accept().await {
             Ok((connection, _)) => connection,

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::Order;
 use parking_lot::Mutex;
 
 use crate::disk::{File, Files, ZEROED_BYTES, is_full};
@@ -281,7 +282,7 @@ impl Segments {
                 found.push(Segment { name, first_index, bytes });
             }
         }
-        found.sort_by_key(|segment| segment.first_index);
+        found.order_by_key(|segment| segment.first_index);
         Ok(found)
     }
 

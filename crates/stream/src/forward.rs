@@ -18,7 +18,7 @@ pub const MAX_PORTS: usize = 127;
 pub async fn port_forward<W, S>(client: W, runtime: S, ports: &[u16]) -> Result<(), TranslateError>
 where
     W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let tasks = Tasks::new();
     let result = run(client, runtime, ports, &tasks).await;
@@ -29,7 +29,7 @@ where
 async fn run<W, S>(client: W, runtime: S, ports: &[u16], tasks: &Tasks) -> Result<(), TranslateError>
 where
     W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let session = Session::client(runtime, tasks);
     let (mut sender, receiver) = websocket::server(client).await;

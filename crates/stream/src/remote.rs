@@ -98,7 +98,7 @@ pub async fn over_spdy<C>(
     output: mpsc::Sender<Output>,
 ) -> Result<Bytes, TranslateError>
 where
-    C: AsyncRead + AsyncWrite + Send + 'static,
+    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let tasks = Tasks::new();
     let result = spdy_streams(&Session::client(connection, &tasks), command, input, output).await;
@@ -213,7 +213,7 @@ mod tests {
             }
             if is_websocket {
                 let (near, socket) = tokio::io::duplex(4096);
-                tokio::spawn(remote_command(socket, far, all));
+                tokio::spawn(remote_command(Box::new(socket), Box::new(far), all));
                 said(over_websocket(near, input, printed), output).await;
             } else {
                 said(over_spdy(far, all, input, printed), output).await;

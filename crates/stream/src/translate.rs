@@ -46,24 +46,20 @@ impl From<tokio_tungstenite::tungstenite::Error> for TranslateError {
     }
 }
 
+type Done = base::Boxed<'static, Result<(), TranslateError>>;
+
 /// Runs one remote command between a client's WebSocket (`v4.channel.k8s.io` or v5) and a runtime's SPDY connection (`v4.channel.k8s.io`), to its end.
-pub async fn remote_command<W, S>(client: W, runtime: S, command: Command) -> Result<(), TranslateError>
-where
-    W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
-{
-    // The session's tasks end with this function, whichever side left first.
-    let tasks = Tasks::new();
-    let result = run(client, runtime, command, &tasks).await;
-    tasks.stop();
-    result
+pub fn remote_command(client: wire::Stream, runtime: wire::Stream, command: Command) -> Done {
+    Box::pin(async move {
+        // The session's tasks end with this function, whichever side left first.
+        let tasks = Tasks::new();
+        let result = run(client, runtime, command, &tasks).await;
+        tasks.stop();
+        result
+    })
 }
 
-async fn run<W, S>(client: W, runtime: S, command: Command, tasks: &Tasks) -> Result<(), TranslateError>
-where
-    W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
-{
+async fn run(client: wire::Stream, runtime: wire::Stream, command: Command, tasks: &Tasks) -> Result<(), TranslateError> {
     let session = Session::client(runtime, tasks);
     // The order is the one that every client of upstream keeps.
     let error = session.open(&[("streamType", "error")]).await?;
@@ -148,28 +144,19 @@ where
 }
 
 /// Carries the bytes of a SPDY connection inside WebSocket messages, both ways, until either side ends (`SPDY/3.1+portforward.k8s.io`).
-pub async fn tunnel<W, S>(client: W, runtime: S) -> Result<(), TranslateError>
-where
-    W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
-{
-    carry(websocket::server(client).await, runtime).await
+pub fn tunnel(client: wire::Stream, runtime: wire::Stream) -> Done {
+    Box::pin(async move { carry(websocket::server(client).await, runtime).await })
 }
 
 /// The other end of `tunnel`: what is written to `local` goes to the server in messages.
-pub async fn tunnel_to_server<W, S>(server: W, local: S) -> Result<(), TranslateError>
-where
-    W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
-{
-    carry(websocket::client(server).await, local).await
+pub fn tunnel_to_server(server: wire::Stream, local: wire::Stream) -> Done {
+    Box::pin(async move { carry(websocket::client(server).await, local).await })
 }
 
-async fn carry<W, S>((mut sender, mut receiver): (Sender<W>, Receiver<W>), local: S) -> Result<(), TranslateError>
-where
-    W: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + 'static,
-{
+async fn carry(
+    (mut sender, mut receiver): (Sender<wire::Stream>, Receiver<wire::Stream>),
+    local: wire::Stream,
+) -> Result<(), TranslateError> {
     let (mut reader, mut writer) = tokio::io::split(local);
     let up = async {
         while let Some(bytes) = receiver.next_bytes().await {

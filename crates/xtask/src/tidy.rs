@@ -17,6 +17,8 @@ const LAYERS: &[(&str, u8)] = &[
     ("codec", 0),
     ("plugins", 0),
     ("schemas", 0),
+    ("wire", 0),
+    ("yaml", 0),
     ("kinds", 1),
     ("store", 1),
     ("etcd", 1),

@@ -82,7 +82,7 @@ impl Configuration {
                 entry.configuration.unwrap_or_default()
             } else {
                 let own = path.parent().unwrap_or(Path::new("")).join(&entry.path);
-                serde_saphyr::from_str(&file::read(FLAG, &own)?).map_err(|error| wrong(error.to_string()))?
+                yaml::value(&file::read(FLAG, &own)?).map_err(|error| wrong(error.to_string()))?
             };
             // An entry that says nothing is how defaults are asked for.
             if !value.is_null() {

@@ -4,19 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
-use hyper_util::rt::TokioIo;
 use prost::Message;
-use tokio::net::UnixStream;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tower::service_fn;
+use tonic::transport::Channel;
 
 /// Connects when it is needed, again and again.
 pub fn on_socket(path: PathBuf) -> Channel {
-    let connector = service_fn(move |_: Uri| {
-        let path = path.clone();
-        async move { UnixStream::connect(path).await.map(TokioIo::new) }
-    });
-    Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector)
+    wire::grpc_lazily(&wire::unnamed(), wire::unix(path))
 }
 
 pub async fn call<Q, A>(channel: &Channel, method: &'static str, question: Q, limit: Duration) -> Result<A, String>
@@ -45,10 +38,8 @@ pub mod tests {
     use http_body::Frame;
     use http_body_util::{BodyExt, StreamBody};
     use hyper::body::Incoming;
-    use hyper_util::rt::TokioExecutor;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
     use tokio::net::UnixListener;
-
-    use super::*;
 
     /// Gets the method's name and the question, gives the answer.
     type Answer = dyn Fn(&str, Bytes) -> Vec<u8> + Send + Sync;

@@ -12,7 +12,7 @@ use http::Uri;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use serde::Deserialize;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::callouts::{Identity, Trust, tls};
@@ -22,10 +22,7 @@ const FLAG: &str = "--egress-selector-config-file";
 /// No proxy says more before it lets bytes through.
 const LONGEST_ANSWER: usize = 8192;
 
-pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-
-pub type Connection = Box<dyn Io>;
+pub type Connection = wire::Stream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Network {

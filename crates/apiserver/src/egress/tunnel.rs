@@ -5,14 +5,10 @@ use std::path::Path;
 
 use futures::StreamExt;
 use http::uri::PathAndQuery;
-use hyper_util::rt::TokioIo;
 use rand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::net::UnixStream;
 use tokio::sync::mpsc::{self, Sender};
 use tonic::Streaming;
-use tonic::transport::{Endpoint, Uri};
-use tower::service_fn;
 
 /// How many bytes wait on each side.
 const BUFFER: usize = 64 * 1024;
@@ -117,13 +113,8 @@ pub async fn dial(socket: &Path, address: &str, tasks: &base::Tasks) -> io::Resu
 }
 
 async fn call(socket: &Path, address: &str) -> Result<(Sender<Packet>, Streaming<Packet>), String> {
-    let path = socket.to_owned();
-    let connector = service_fn(move |_: Uri| {
-        let path = path.clone();
-        async move { UnixStream::connect(path).await.map(TokioIo::new) }
-    });
     let failed = |error: &dyn std::fmt::Display| format!("dialing proxy {:?} failed: {error}", socket.display().to_string());
-    let channel = Endpoint::from_static("http://localhost").connect_with_connector(connector).await.map_err(|error| failed(&error))?;
+    let channel = wire::grpc(wire::unnamed(), wire::unix(socket.to_owned())).await.map_err(|error| failed(&error))?;
     let mut client = tonic::client::Grpc::new(channel);
     client.ready().await.map_err(|error| failed(&error))?;
     let (packets, waiting) = mpsc::channel(PACKETS);
@@ -172,7 +163,7 @@ mod tests {
     use http_body::Frame;
     use http_body_util::{BodyExt, StreamBody};
     use hyper::body::Incoming;
-    use hyper_util::rt::TokioExecutor;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
     use prost::Message;
     use tokio::net::UnixListener;
 

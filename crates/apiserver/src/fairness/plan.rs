@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration, PriorityLevelConfigurationSpec};
+use base::Order;
 use http::HeaderValue;
 use kinds::rows::flowcontrol::defaults::{CATCH_ALL, EXEMPT};
 use tokio::time::Instant;
@@ -50,7 +51,7 @@ impl Plan {
         };
         let levels: BTreeMap<_, _> = specs.iter().zip(shares).map(rank).collect();
         let mut schemas: Vec<&Arc<FlowSchema>> = schemas.iter().collect();
-        schemas.sort_by_key(|schema| {
+        schemas.order_by_key(|schema| {
             let (name, spec) = (schema.metadata.name.as_deref().unwrap_or_default(), schema.spec.as_ref());
             (name == CATCH_ALL, Reverse(name == EXEMPT), spec.and_then(|spec| spec.matching_precedence), name.to_owned())
         });

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use base::Order;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -118,7 +119,7 @@ impl StoreMeters {
             }
         }
         samples.retain(|sample| sample.count > 0);
-        samples.sort_by_key(|sample| sample.labels);
+        samples.order_by_key(|sample| sample.labels);
         samples
     }
 }

@@ -1,6 +1,7 @@
 //! Upstream's other flags: those that mean nothing here are taken, which the log says, and those that ask for what is not there stop the start.
 //! docs/kube-apiserver.md lists them.
 
+use base::Order;
 use base::flags::{self, Flags, Table};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
@@ -102,7 +103,7 @@ impl FromArgMatches for Further {
             Some((flag.get_long()?.to_owned(), values.collect::<Vec<_>>().join(",")))
         };
         let mut all: Vec<_> = command.get_arguments().filter_map(told).collect();
-        all.sort();
+        all.order();
         Ok(Self { given: flags::Further::from_arg_matches(matches)?, all })
     }
 

@@ -5,11 +5,8 @@ use std::sync::Arc;
 
 use api::StatusError;
 use bytes::Bytes;
-use hashbrown::HashSet;
 use kinds::Object;
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
-use serde_saphyr::{DuplicateKeyPolicy, Spanned};
 
 use crate::cache::Entry;
 use crate::callouts::Callouts;
@@ -104,89 +101,15 @@ pub fn decode(resource: &Resource, entry: &Entry) -> Result<Box<dyn Object>, Sta
 
 pub fn to_yaml(json: &[u8]) -> Result<Bytes, StatusError> {
     let value: Value = serde_json::from_slice(json).map_err(StatusError::internal)?;
-    serde_saphyr::to_string(&value).map(Bytes::from).map_err(StatusError::internal)
+    yaml::text(&value).map(Bytes::from).map_err(StatusError::internal)
 }
 
 /// The JSON of a YAML text, and what it has twice (`line 3: key "a" already set in map`): of these the last one counts.
-pub fn from_yaml(yaml: &[u8]) -> Result<(Bytes, Vec<String>), StatusError> {
+pub fn from_yaml(body: &[u8]) -> Result<(Bytes, Vec<String>), StatusError> {
     let bad = |error: &dyn std::fmt::Display| StatusError::bad_request(format!("error converting YAML to JSON: {error}"));
-    let text = std::str::from_utf8(yaml).map_err(|error| bad(&error))?;
-    let (value, repeated) = match yaml_as::<Value>(text, DuplicateKeyPolicy::Error) {
-        Ok(value) => (value, Vec::new()),
-        // Nearly all texts have each key once: only others are read again to find out what is wrong.
-        Err(error) => {
-            let value = yaml_as(text, DuplicateKeyPolicy::LastWins).map_err(|_| bad(&error))?;
-            (value, yaml_as(text, DuplicateKeyPolicy::LastWins).map(|Repeated(found)| found).map_err(|_| bad(&error))?)
-        }
-    };
+    let text = std::str::from_utf8(body).map_err(|error| bad(&error))?;
+    let (value, repeated) = yaml::last_wins(text).map_err(|error| bad(&error))?;
     Ok((serde_json::to_vec(&value).map_err(StatusError::internal)?.into(), repeated))
-}
-
-fn yaml_as<T: DeserializeOwned>(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<T, serde_saphyr::Error> {
-    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: duplicate_keys })
-}
-
-/// The repeated keys of a YAML value, each with its line.
-struct Repeated(Vec<String>);
-
-impl<'de> Deserialize<'de> for Repeated {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(RepeatedVisitor)
-    }
-}
-
-struct RepeatedVisitor;
-
-impl<'de> Visitor<'de> for RepeatedVisitor {
-    type Value = Repeated;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("any YAML value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Repeated, E> {
-        Ok(Repeated(Vec::new()))
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<Repeated, E> {
-        Ok(Repeated(Vec::new()))
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<Repeated, E> {
-        Ok(Repeated(Vec::new()))
-    }
-
-    fn visit_u64<E>(self, _: u64) -> Result<Repeated, E> {
-        Ok(Repeated(Vec::new()))
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<Repeated, E> {
-        Ok(Repeated(Vec::new()))
-    }
-
-    fn visit_str<E>(self, _: &str) -> Result<Repeated, E> {
-        Ok(Repeated(Vec::new()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Repeated, A::Error> {
-        let mut found = Vec::new();
-        while let Some(Repeated(below)) = items.next_element()? {
-            found.extend(below);
-        }
-        Ok(Repeated(found))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Repeated, A::Error> {
-        let (mut found, mut seen) = (Vec::new(), HashSet::new());
-        while let Some(key) = entries.next_key::<String>()? {
-            let value: Spanned<Repeated> = entries.next_value()?;
-            found.extend(value.value.0);
-            if !seen.insert(key.clone()) {
-                found.push(format!("line {}: key {key:?} already set in map", value.referenced.line()));
-            }
-        }
-        Ok(Repeated(found))
-    }
 }
 
 /// An object or list of a kind that has a protobuf form.

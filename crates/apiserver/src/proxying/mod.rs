@@ -181,9 +181,9 @@ async fn translated(
             Err(error) => return tracing::debug!(%error, "an upgrade did not happen"),
         };
         let ended = match carried {
-            Carried::Tunnel => translate::tunnel(client, runtime).await,
+            Carried::Tunnel => translate::tunnel(Box::new(client), Box::new(runtime)).await,
             Carried::Ports(ports) => port_forward(client, runtime, &ports).await,
-            Carried::Command(command) => translate::remote_command(client, runtime, command).await,
+            Carried::Command(command) => translate::remote_command(Box::new(client), Box::new(runtime), command).await,
         };
         if let Err(error) = ended {
             tracing::debug!(%error, "a stream ended");

@@ -3,11 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Uri;
-use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc::Receiver;
 use tonic::transport::{Channel, Endpoint};
-use tower::service_fn;
 
 use super::Span;
 use crate::callouts::grpc;
@@ -155,11 +152,11 @@ pub fn place(endpoint: &str) -> Result<(String, u16), String> {
 
 fn channel(endpoint: &str, egress: Arc<Egress>) -> Result<Channel, String> {
     let (host, port) = place(endpoint)?;
-    let connector = service_fn(move |_: Uri| {
+    let dial: wire::Dial = Box::new(move || {
         let (egress, host) = (egress.clone(), host.clone());
-        async move { egress.connect(Network::ControlPlane, &host, port).await.map(TokioIo::new) }
+        Box::pin(async move { egress.connect(Network::ControlPlane, &host, port).await })
     });
-    Ok(Endpoint::from_static("http://collector").connect_with_connector_lazy(connector))
+    Ok(wire::grpc_lazily(&Endpoint::from_static("http://collector"), dial))
 }
 
 /// Sends spans until there are no more.

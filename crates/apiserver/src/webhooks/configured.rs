@@ -7,6 +7,7 @@ use api::admissionregistration::v1::{
     MutatingWebhook, MutatingWebhookConfiguration, RuleWithOperations, ValidatingWebhook, ValidatingWebhookConfiguration,
     WebhookClientConfig,
 };
+use base::Order;
 use kinds::Kind;
 use parking_lot::RwLock;
 
@@ -126,7 +127,7 @@ impl Configured {
             }
         }
         let mut all = self.objects.list::<C>(None);
-        all.sort_by(|a, b| a.metadata().name.cmp(&b.metadata().name));
+        all.order_by(|a, b| a.metadata().name.cmp(&b.metadata().name));
         let hooks = all.iter().flat_map(|configuration| {
             let name = configuration.metadata().name.as_deref().unwrap_or_default();
             configuration.hooks().into_iter().map(move |(hook, again)| Hook::new(name, hook, again, &self.callouts))

@@ -81,7 +81,7 @@ fn page(request: &Request<Incoming>) -> Response<Full<Bytes>> {
     Response::builder().header("content-type", "text/html").header("access-control-allow-origin", "*").body(Full::from(text)).unwrap()
 }
 
-async fn in_capitals<C: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>(connection: C) {
+async fn in_capitals(connection: impl wire::Io + 'static) {
     let tasks = base::Tasks::new();
     let (_session, mut accepted) = stream::spdy::Session::server(connection, &tasks);
     let error = accepted.recv().await.unwrap();

@@ -76,7 +76,7 @@ async fn a_large_list_is_the_same_in_every_form() {
     }
     assert!(unversioned(unpacked) == expected);
     let (_, yaml) = server.get(MAPS, "application/yaml").await;
-    assert!(unversioned(serde_saphyr::from_slice(&yaml).unwrap()) == expected);
+    assert!(unversioned(yaml::value(str::from_utf8(&yaml).unwrap()).unwrap()) == expected);
     let (_, pretty) = server.get(&format!("{MAPS}?pretty=true"), "application/json").await;
     assert!(pretty.starts_with(b"{\n  \"kind\": \"ConfigMapList\",\n"), "{:?}", &pretty[..50]);
     assert!(unversioned(serde_json::from_slice(&pretty).unwrap()) == expected);
@@ -123,11 +123,11 @@ async fn others_get_their_turn_while_a_list_is_measured() {
 async fn a_small_list_is_yaml_too() {
     let server = server().await;
     let (_, yaml) = server.get(MAPS, "application/yaml").await;
-    let empty: Value = serde_saphyr::from_slice(&yaml).unwrap();
+    let empty: Value = yaml::value(str::from_utf8(&yaml).unwrap()).unwrap();
     assert_eq!((&empty["kind"], &empty["items"]), (&json!("ConfigMapList"), &json!([])));
     server.post(MAPS, json!({"metadata": {"name": "a"}})).await;
     let (_, yaml) = server.get(MAPS, "application/yaml;as=Table;g=meta.k8s.io;v=v1").await;
-    let table: Value = serde_saphyr::from_slice(&yaml).unwrap();
+    let table: Value = yaml::value(str::from_utf8(&yaml).unwrap()).unwrap();
     assert_eq!((&table["kind"], &table["rows"][0]["cells"][0]), (&json!("Table"), &json!("a")));
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api::apps::v1::ControllerRevision;
 use api::core::v1::PodTemplateSpec;
 use api::meta::v1::ObjectMeta;
+use base::Order;
 use client::{Api, Object, ObjectKey};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use kinds::go_json;
@@ -63,7 +64,7 @@ fn revision_name(owner: &str, hash: &str) -> String {
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
     template.as_object_mut()?.remove("$patch");
-    serde_json::from_value(template).ok()
+    codec::Codec::decode_value(&template).ok()
 }
 
 pub fn name_of(revision: &ControllerRevision) -> &str {
@@ -135,7 +136,7 @@ fn superfluous(
     limit: usize,
 ) -> Vec<&ControllerRevision> {
     let mut old: Vec<&ControllerRevision> = revisions.iter().map(|revision| &**revision).filter(|revision| !is_live(revision)).collect();
-    old.sort_by_key(|revision| revision.revision);
+    old.order_by_key(|revision| revision.revision);
     old.truncate(old.len().saturating_sub(limit));
     old
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::core::v1::PodCondition;
 use api::meta::v1::Time;
+use base::Order;
 use client::known::KnownPod;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -78,7 +79,7 @@ fn deletion_cost(pod: &KnownPod) -> i32 {
 /// Sorts pods so that those to delete come first (`ActivePodsWithRanks.Less` in pkg/controller/controller_utils.go). `rank` is how many related pods run
 /// on the pod's node.
 pub fn sort_for_deletion<P: AsRef<KnownPod>>(pods: &mut [P], rank: impl Fn(&KnownPod) -> usize, now: Timestamp) {
-    pods.sort_by(|left, right| compare_for_deletion(left.as_ref(), right.as_ref(), &rank, now));
+    pods.order_by(|left, right| compare_for_deletion(left.as_ref(), right.as_ref(), &rank, now));
 }
 
 fn compare_for_deletion(left: &KnownPod, right: &KnownPod, rank: &impl Fn(&KnownPod) -> usize, now: Timestamp) -> Ordering {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{DaemonSet, DaemonSetStatus};
 use api::core::v1::Node;
+use base::Order;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
@@ -38,7 +39,7 @@ fn by_node(snapshot: &Snapshot) -> ByNode<'_> {
     }
     nodes
         .values_mut()
-        .for_each(|pods| pods.sort_by_key(|pod| (pod.node_name().is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0))));
+        .for_each(|pods| pods.order_by_key(|pod| (pod.node_name().is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0))));
     nodes
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::core::v1::{Node, Service};
 use api::discovery::v1::{Endpoint, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone};
 use api::meta::v1::ObjectMeta;
+use base::Order;
 use client::known::KnownPod;
 
 use crate::common::{pods, services};
@@ -95,9 +96,9 @@ fn fill(
         kept.push((slice, stay, changed));
     }
     let mut left: Vec<Endpoint> = wanted.into_values().collect();
-    left.sort_by_cached_key(identity);
+    left.order_by_cached_key(identity);
     // Slices that change anyway, the fullest first.
-    kept.sort_by_key(|(slice, stay, _)| (usize::MAX - stay.len(), slice.metadata.name.clone()));
+    kept.order_by_key(|(slice, stay, _)| (usize::MAX - stay.len(), slice.metadata.name.clone()));
     for (_, stay, _) in kept.iter_mut().filter(|(_, _, changed)| *changed) {
         stay.extend(left.drain(..left.len().min(max.saturating_sub(stay.len()))));
     }

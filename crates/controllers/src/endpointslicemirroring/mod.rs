@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use api::meta::v1::ObjectMeta;
+use base::Order;
 use client::{Api, Client, Informer, ObjectKey, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 
@@ -51,7 +52,7 @@ fn is_mirrored(service: Option<&Service>, endpoints: &Endpoints) -> bool {
 fn plan(endpoints: &Endpoints, existing: &[Arc<EndpointSlice>], max: usize) -> Plan {
     let wanted = endpoints.subsets.iter().flatten().flat_map(|subset| slices(endpoints, subset, max));
     let mut left: Vec<&Arc<EndpointSlice>> = existing.iter().collect();
-    left.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+    left.order_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     let mut missing = Vec::new();
     for slice in wanted {
         let same = |known: &&Arc<EndpointSlice>| {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use api::autoscaling::v1::Scale;
 use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use api::selector::Selector;
+use base::Order;
 use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use codec::Codec;
@@ -119,7 +120,7 @@ impl HorizontalPodAutoscaling {
         let has_any = |selector: &Selector| pods.iter().any(|pod| selector.matches_opt(pod.metadata.labels.as_ref()));
         let owners = known.iter().filter(|(other, known)| other.namespace == key.namespace && known.selector.as_ref().is_some_and(has_any));
         let mut owners: Vec<String> = owners.map(|(other, _)| other.to_string()).collect();
-        owners.sort();
+        owners.order();
         owners
     }
 

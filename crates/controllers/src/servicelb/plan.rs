@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::IntOrString;
 use api::core::v1::{Node, Service, ServiceSpec};
+use base::Order;
 use client::{ObjectKey, key_of};
 
 /// More than a client would try.
@@ -43,7 +44,7 @@ pub fn plan(
     with_endpoints: impl Fn(&ObjectKey) -> BTreeSet<String>,
 ) -> Vec<(Arc<Service>, Outcome)> {
     // Who has a port keeps it; then the oldest comes first.
-    services.sort_by_key(|service| {
+    services.order_by_key(|service| {
         let created = service.metadata.creation_timestamp.as_ref().map(|time| time.0);
         (present(service).is_empty(), created, key_of(&**service))
     });
@@ -81,7 +82,7 @@ fn addresses(spec: &ServiceSpec, nodes: &[Arc<Node>], local: &BTreeSet<String>) 
     let mut usable: Vec<&Node> = nodes.iter().map(|node| &**node).filter(|node| !is_excluded(node)).collect();
     prefer(&mut usable, is_ready);
     prefer(&mut usable, |node| local.contains(&name(node)));
-    usable.sort_by_key(|node| name(node));
+    usable.order_by_key(|node| name(node));
     let families = spec.ip_families.as_deref().unwrap_or_default();
     let is_wanted = |ip: &IpAddr| families.is_empty() || families.iter().any(|family| (family == "IPv6") == ip.is_ipv6());
     let mut addresses: Vec<IpAddr> = usable.into_iter().flat_map(internal_ips).filter(is_wanted).collect();

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use base::Order;
+
 use crate::options::OptionsError;
 
 /// How long names may take to resolve, and how often they are asked for (pkg/netutil).
@@ -24,7 +26,7 @@ impl UrlsMap {
             check_url(&url).map_err(|reason| wrong(format!("--initial-cluster: {reason}")))?;
             map.entry(name.trim().to_owned()).or_default().push(url);
         }
-        map.values_mut().for_each(|urls| urls.sort());
+        map.values_mut().for_each(|urls| urls.order());
         Ok(Self(map))
     }
 
@@ -127,7 +129,7 @@ pub async fn are_equal(a: &[String], b: &[String]) -> Result<(), String> {
 
 fn sorted(urls: &[String]) -> Vec<&String> {
     let mut urls: Vec<_> = urls.iter().collect();
-    urls.sort();
+    urls.order();
     urls
 }
 
@@ -139,7 +141,7 @@ async fn resolve_all(urls: &[String]) -> Result<Vec<String>, String> {
             _ => url.clone(),
         });
     }
-    resolved.sort();
+    resolved.order();
     Ok(resolved)
 }
 

@@ -281,30 +281,24 @@ impl Endpoint {
             Address::Tcp(address) => {
                 let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
                 stream.set_nodelay(true).map_err(|error| error.to_string())?;
-                self.secure(stream, tasks).await
+                self.secure(Box::new(stream), tasks).await
             }
-            Address::Unix(path) => self.secure(UnixStream::connect(path).await.map_err(|error| error.to_string())?, tasks).await,
+            Address::Unix(path) => self.secure(Box::new(UnixStream::connect(path).await.map_err(|error| error.to_string())?), tasks).await,
         }
     }
 
-    async fn secure<S>(&self, stream: S, tasks: &base::Tasks) -> Result<SendRequest<Body>, String>
-    where
-        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
-    {
+    async fn secure(&self, stream: wire::Stream, tasks: &base::Tasks) -> Result<SendRequest<Body>, String> {
         match &self.tls {
-            None => handshake(TokioIo::new(stream), self.keepalive, tasks).await,
+            None => handshake(stream, self.keepalive, tasks).await,
             Some((connector, name)) => {
                 let stream = connector.connect(name.clone(), stream).await.map_err(|error| format!("TLS handshake: {error}"))?;
-                handshake(TokioIo::new(stream), self.keepalive, tasks).await
+                handshake(Box::new(stream), self.keepalive, tasks).await
             }
         }
     }
 }
 
-async fn handshake<I>(io: I, keepalive: (Duration, Duration), tasks: &base::Tasks) -> Result<SendRequest<Body>, String>
-where
-    I: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-{
+async fn handshake(stream: wire::Stream, keepalive: (Duration, Duration), tasks: &base::Tasks) -> Result<SendRequest<Body>, String> {
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
@@ -312,7 +306,7 @@ where
         .keep_alive_interval(keepalive.0)
         .keep_alive_timeout(keepalive.1)
         .keep_alive_while_idle(true)
-        .handshake(io)
+        .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
     tasks.spawn("etcd client connection", async move {

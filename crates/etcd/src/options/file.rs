@@ -1,5 +1,6 @@
 //! etcd's configuration file: YAML with the flags' names as keys (server/embed/config.go, configYAML). Reads no other file.
 
+use base::Order;
 use clap::{Args, Command};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -18,7 +19,7 @@ pub fn parse(text: &str) -> Result<Options, String> {
     if text.trim().is_empty() {
         return Ok(Options::default());
     }
-    let value: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    let value: Value = yaml::value(text).map_err(|error| error.to_string())?;
     let mut map = match value {
         Value::Null => return Ok(Options::default()),
         Value::Object(map) => clean(map),
@@ -44,7 +45,7 @@ pub fn parse(text: &str) -> Result<Options, String> {
     let mut options = Options::deserialize(Value::Object(known)).map_err(|error| error.to_string())?;
     options.named = named;
     options.unknown = Map::into_iter(unknown).map(|(name, _)| name).collect();
-    options.unknown.sort();
+    options.unknown.order();
     Ok(options)
 }
 

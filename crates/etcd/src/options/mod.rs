@@ -9,6 +9,7 @@ mod tls;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::Order;
 use clap::Args;
 use serde::Deserialize;
 
@@ -314,7 +315,7 @@ impl Options {
         for url in &advertised {
             check_url(url).map_err(|reason| wrong(flag, reason))?;
         }
-        advertised.sort();
+        advertised.order();
         Ok(advertised)
     }
 

@@ -182,8 +182,8 @@ fn json(value: &impl serde::Serialize) -> Response<Body> {
 }
 
 impl Handler for PeerHandler {
-    async fn handle(self, request: Request<Incoming>) -> Response<Body> {
-        self.answer(request).await.unwrap_or_else(|refusal| refuse(&refusal))
+    fn handle(self: Arc<Self>, request: Request<Incoming>) -> base::Boxed<'static, Response<Body>> {
+        Box::pin(async move { self.answer(request).await.unwrap_or_else(|refusal| refuse(&refusal)) })
     }
 
     fn max_concurrent_streams(&self) -> u32 {

@@ -7,14 +7,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Lanes;
+use base::{Boxed, Lanes};
 use futures::FutureExt;
 use http::{Request, Response, header};
 use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use tonic::body::Body;
 use tower::Service;
@@ -54,8 +53,9 @@ enum Kind {
 }
 
 /// What answers the requests of a socket.
-pub trait Handler: Clone + Send + Sync + 'static {
-    fn handle(self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send;
+pub trait Handler: Send + Sync {
+    /// Boxed from the beginning: it is too large to be handed around.
+    fn handle(self: Arc<Self>, request: Request<Incoming>) -> Boxed<'static, Response<Body>>;
     fn max_concurrent_streams(&self) -> u32;
     /// Where connections run.
     fn tasks(&self) -> &base::Tasks;
@@ -93,7 +93,7 @@ impl Socket {
     }
 
     /// Takes connections until the tasks stop.
-    pub async fn serve(self, lanes: Lanes, handler: impl Handler) {
+    pub async fn serve(self, lanes: Lanes, handler: Arc<dyn Handler>) {
         let mut reload = tokio::time::interval(RELOAD_EVERY);
         loop {
             let taken = tokio::select! {
@@ -116,7 +116,7 @@ impl Socket {
     }
 
     /// Serves a connection on the next lane.
-    fn begin(&self, taken: Taken, lanes: &Lanes, handler: &impl Handler) -> std::io::Result<()> {
+    fn begin(&self, taken: Taken, lanes: &Lanes, handler: &Arc<dyn Handler>) -> std::io::Result<()> {
         let _lane = lanes.enter();
         let stream = taken.settle()?;
         let (tls, handler, keepalive) = (self.tls.clone(), handler.clone(), self.keepalive);
@@ -128,9 +128,6 @@ impl Socket {
         Ok(())
     }
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A connection that belongs to no runtime yet.
 enum Taken {
@@ -153,7 +150,7 @@ impl Kind {
 
 impl Taken {
     /// Gives it to the present runtime; with the address it comes from.
-    fn settle(self) -> std::io::Result<(Box<dyn Stream>, Option<IpAddr>)> {
+    fn settle(self) -> std::io::Result<(wire::Stream, Option<IpAddr>)> {
         Ok(match self {
             Self::Tcp(stream, from) => (Box::new(TcpStream::from_std(stream)?), Some(from)),
             Self::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
@@ -179,13 +176,13 @@ async fn bind_shared(address: &str) -> std::io::Result<TcpListener> {
 type Keepalive = Option<(Duration, Duration)>;
 
 async fn connection(
-    (stream, from): (Box<dyn Stream>, Option<IpAddr>),
+    (stream, from): (wire::Stream, Option<IpAddr>),
     tls: Option<Arc<Tls>>,
     keepalive: Keepalive,
-    handler: impl Handler,
+    handler: Arc<dyn Handler>,
 ) -> Result<(), String> {
     match tls {
-        None => http(TokioIo::new(Lenient::new(stream)), None, keepalive, handler).await,
+        None => http(stream, None, keepalive, handler).await,
         Some(tls) => {
             let taken = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream, from)).await;
             let taken = taken.unwrap_or_else(|_| Err("TLS handshake timed out".to_owned()));
@@ -193,23 +190,19 @@ async fn connection(
                 let advice = "see that each side's certificate is in date, for that use, and of an authority that the other side trusts";
                 tracing::warn!(error, from = ?from, advice, "rejected connection");
             })?;
-            http(TokioIo::new(Lenient::new(stream)), peer, keepalive, handler).await
+            http(Box::new(stream), peer, keepalive, handler).await
         }
     }
 }
 
-async fn http<I, H: Handler>(io: I, peer: Option<PeerName>, keepalive: Keepalive, handler: H) -> Result<(), String>
-where
-    I: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-{
+async fn http(stream: wire::Stream, peer: Option<PeerName>, keepalive: Keepalive, handler: Arc<dyn Handler>) -> Result<(), String> {
+    let io = TokioIo::new(Lenient::new(stream));
     let streams = handler.max_concurrent_streams();
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         if let Some(peer) = &peer {
             request.extensions_mut().insert(peer.clone());
         }
-        // In one place from the beginning: it is too large to be handed around.
-        let answer = Box::pin(handler.clone().handle(request));
-        async move { Ok::<_, Infallible>(answer.await) }
+        handler.clone().handle(request).map(Ok::<_, Infallible>)
     });
     let streams_in_task = InTask::default();
     let mut builder = auto::Builder::new(streams_in_task.clone());
@@ -411,11 +404,14 @@ fn unimplemented(path: &str) -> tonic::Status {
 }
 
 /// Shared, since each request has a handle of its own.
-impl Handler for Arc<Router> {
-    async fn handle(self, request: Request<Incoming>) -> Response<Body> {
+impl Handler for Router {
+    fn handle(self: Arc<Self>, request: Request<Incoming>) -> Boxed<'static, Response<Body>> {
         let is_grpc = request.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        let has_grpc = matches!(self.serves, Serves::All | Serves::Grpc);
-        if is_grpc && has_grpc { self.grpc(request.map(Either::Left)).await } else { Box::pin(Router::clone(&self).plain(request)).await }
+        if is_grpc && matches!(self.serves, Serves::All | Serves::Grpc) {
+            Box::pin(async move { self.grpc(request.map(Either::Left)).await })
+        } else {
+            Box::pin(Router::clone(&self).plain(request))
+        }
     }
 
     fn max_concurrent_streams(&self) -> u32 {

@@ -149,7 +149,7 @@ impl Server {
         for socket in binding.bind("listen-peer-urls", &options.listen_peer_urls, peer_tls.as_ref()).await? {
             tracing::info!(url = socket.url, "serving peers");
             peer_urls.push(socket.url.clone());
-            net.spawn_critical("etcd peer listener", socket.serve(lanes.clone(), handler.clone()));
+            net.spawn_critical("etcd peer listener", socket.serve(lanes.clone(), Arc::new(handler.clone())));
         }
         let (start, is_fresh) = begin(&dir, &options, connector.as_ref(), net).await?;
         let Start { cluster_id, member_id, .. } = start;

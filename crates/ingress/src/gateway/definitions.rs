@@ -16,7 +16,7 @@ const TABLE: &str = include_str!("definitions.yaml");
 
 /// All of them, as objects.
 fn definitions() -> Vec<Value> {
-    let table: Value = serde_saphyr::from_str(TABLE).expect("the table is part of the program");
+    let table: Value = yaml::value(TABLE).expect("the table is part of the program");
     let notation = Notation { table: &table };
     table["kinds"].as_array().into_iter().flatten().map(|kind| notation.definition(kind)).collect()
 }

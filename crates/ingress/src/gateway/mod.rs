@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use base::Order;
 use base::Tasks;
 use client::{Api, Client, Informer};
 use kube::api::PostParams;
@@ -116,7 +117,7 @@ impl Objects {
         let classes: Vec<_> = classes.into_iter().filter(|class| class.spec.controller_name == CONTROLLER).collect();
         let mut gateways: Vec<Object<types::GatewaySpec>> = objects(&self.gateways);
         gateways.retain(|gateway| classes.iter().any(|class| class.name() == gateway.spec.gateway_class_name));
-        gateways.sort_by_cached_key(|gateway| crate::routes::age(&gateway.meta));
+        gateways.order_by_cached_key(|gateway| crate::routes::age(&gateway.meta));
         let wanted: BTreeMap<Gate, Traffic> = ports(&gateways);
         let refused = doors.set(&wanted).await;
         let routes = [
@@ -128,9 +129,9 @@ impl Objects {
         ];
         let routes = routes.into_iter().flat_map(|(kind, informer)| objects(informer).into_iter().map(move |route| (kind, route)));
         let mut routes: Vec<(&str, Object<types::RouteSpec>)> = routes.collect();
-        routes.sort_by_cached_key(|(_, route)| crate::routes::age(&route.meta));
+        routes.order_by_cached_key(|(_, route)| crate::routes::age(&route.meta));
         let mut tls_policies = objects(&self.tls_policies);
-        tls_policies.sort_by_cached_key(|policy: &Object<types::TlsPolicySpec>| crate::routes::age(&policy.meta));
+        tls_policies.order_by_cached_key(|policy: &Object<types::TlsPolicySpec>| crate::routes::age(&policy.meta));
         let world = World {
             classes,
             gateways,

@@ -225,7 +225,7 @@ fn embedded(path: &Path, fields: &Map<String, Value>, errors: &mut FieldErrors) 
             _ => {}
         }
     }
-    let meta = fields.get("metadata").and_then(|meta| serde_json::from_value::<ObjectMeta>(meta.clone()).ok()).unwrap_or_default();
+    let meta = fields.get("metadata").and_then(|meta| <ObjectMeta as codec::Codec>::decode_value(meta).ok()).unwrap_or_default();
     let path = path.child("metadata");
     if let Some(name) = meta.name.as_deref().filter(|name| !name.is_empty()) {
         each(errors, &path.child("name"), name, names::path_segment(name));

@@ -1,6 +1,7 @@
 //! Strategic merge patch: lists merge by key or as sets where the type says so, and directives (`$patch`, `$retainKeys`, `$setElementOrder/`,
 //! `$deleteFromPrimitiveList/`) say what a merge cannot (apimachinery/pkg/util/strategicpatch/patch.go).
 
+use base::Order;
 use hashbrown::{HashMap, HashSet};
 use serde_json::{Map, Value};
 
@@ -356,8 +357,8 @@ fn in_order(merged: Vec<Value>, order: &[Value], server: &[Value], key: Option<&
             None => kept.push((server_rank.unwrap_or(usize::MAX), server_rank, item)),
         }
     }
-    patched.sort_by_key(|(rank, ..)| *rank);
-    kept.sort_by_key(|(rank, ..)| *rank);
+    patched.order_by_key(|(rank, ..)| *rank);
+    kept.order_by_key(|(rank, ..)| *rank);
     let mut sorted = Vec::with_capacity(patched.len() + kept.len());
     let (mut kept, mut patched) = (kept.into_iter().peekable(), patched.into_iter().peekable());
     while let (Some(left), Some(right)) = (kept.peek(), patched.peek()) {

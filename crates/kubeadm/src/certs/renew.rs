@@ -2,6 +2,7 @@
 //! (cmd/kubeadm/app/phases/certs/renewal).
 
 use anyhow::{Context, Result};
+use base::Order;
 use pki::{Certificate, Kubeconfig, Leaf, files};
 use serde_json::{Value, json};
 
@@ -37,7 +38,7 @@ pub fn all(settings: &Settings) -> Vec<Renewable> {
         place: Place::Config(config),
     });
     let mut all: Vec<Renewable> = files.chain(configs).collect();
-    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all.order_by(|a, b| a.name.cmp(&b.name));
     all
 }
 

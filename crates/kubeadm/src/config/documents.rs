@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use base::Order;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -65,7 +66,7 @@ pub fn parse_old(text: &str) -> Result<Documents> {
 
 fn parse_into(mut found: Documents, text: &str) -> Result<Documents> {
     for part in split(text) {
-        let value: Value = serde_saphyr::from_str(&part).map_err(|error| anyhow!("{error}"))?;
+        let value: Value = yaml::value(&part).map_err(|error| anyhow!("{error}"))?;
         let value = without_nulls(value);
         if value.is_null() {
             continue;
@@ -77,7 +78,7 @@ fn parse_into(mut found: Documents, text: &str) -> Result<Documents> {
             !version.is_empty() && !kind.is_empty(),
             "invalid configuration for GroupVersionKind \"{version}, Kind={kind}\": kind and apiVersion is mandatory information that must be specified"
         );
-        found.take(&version, &kind, value, &part).with_context(|| format!("{kind} ({version})"))?;
+        found.take(&version, &kind, value).with_context(|| format!("{kind} ({version})"))?;
     }
     if let Some(time) = found.control_plane_timeout {
         found.init.get_or_insert_default().timeouts.control_plane_component_health_check = Some(time);
@@ -96,7 +97,7 @@ impl Documents {
         }
     }
 
-    fn take(&mut self, version: &str, kind: &str, mut value: Value, text: &str) -> Result<()> {
+    fn take(&mut self, version: &str, kind: &str, mut value: Value) -> Result<()> {
         fn once<T>(place: &mut Option<T>, value: T) -> Result<()> {
             ensure!(place.is_none(), "there are two of this kind");
             *place = Some(value);
@@ -139,11 +140,11 @@ impl Documents {
             ),
         }
         match kind {
-            "InitConfiguration" => once(&mut self.init, decode(value, text)?),
-            "ClusterConfiguration" => once(&mut self.cluster, decode(value, text)?),
-            "JoinConfiguration" => once(&mut self.join, decode(value, text)?),
-            "ResetConfiguration" if version == VERSION => once(&mut self.reset, decode(value, text)?),
-            "UpgradeConfiguration" if version == VERSION => once(&mut self.upgrade, decode(value, text)?),
+            "InitConfiguration" => once(&mut self.init, decode(&value)?),
+            "ClusterConfiguration" => once(&mut self.cluster, decode(&value)?),
+            "JoinConfiguration" => once(&mut self.join, decode(&value)?),
+            "ResetConfiguration" if version == VERSION => once(&mut self.reset, decode(&value)?),
+            "UpgradeConfiguration" if version == VERSION => once(&mut self.upgrade, decode(&value)?),
             _ => bail!("no kind {kind:?} is registered for version {version:?}"),
         }
     }
@@ -177,29 +178,11 @@ fn without_nulls(value: Value) -> Value {
     }
 }
 
-fn decode<T: DeserializeOwned>(value: Value, text: &str) -> Result<T> {
-    serde_json::from_value(value.clone()).map_err(|error| {
-        let error = error.to_string();
-        if let Some(name) = error.strip_prefix("unknown field `").and_then(|rest| rest.split('`').next()) {
-            let place = path_of(&value, name).unwrap_or_else(|| name.to_owned());
-            return anyhow!("strict decoding error: unknown field {place:?}");
-        }
-        // Reading the text itself tells the line.
-        match serde_saphyr::from_str::<T>(text) {
-            Err(located) => anyhow!("{located}"),
-            Ok(_) => anyhow!(error),
-        }
+fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
+    yaml::exactly(value).map_err(|fault| match fault.unknown_field() {
+        Some(place) => anyhow!("strict decoding error: unknown field {place:?}"),
+        None => fault.into(),
     })
-}
-
-/// Where the first field of that name is: `networking.podSubnet`.
-fn path_of(value: &Value, name: &str) -> Option<String> {
-    match value {
-        Value::Object(fields) if fields.contains_key(name) => Some(name.to_owned()),
-        Value::Object(fields) => fields.iter().find_map(|(key, inner)| Some(format!("{key}.{}", path_of(inner, name)?))),
-        Value::Array(items) => items.iter().enumerate().find_map(|(n, inner)| Some(format!("[{n}].{}", path_of(inner, name)?))),
-        _ => None,
-    }
 }
 
 /// Fields that v1beta3 does not have, by their place.
@@ -243,7 +226,7 @@ fn upgrade(kind: &str, value: &mut Value) -> Result<Option<Value>> {
 fn as_list(args: &Value) -> Result<Value> {
     let fields = args.as_object().context("v1beta3 has a map of flags here")?;
     let mut list: Vec<(&String, &Value)> = fields.iter().collect();
-    list.sort_by_key(|(name, _)| *name);
+    list.order_by_key(|(name, _)| *name);
     Ok(list.into_iter().map(|(name, value)| json!({ "name": name, "value": value })).collect())
 }
 
@@ -272,7 +255,7 @@ mod tests {
         let cluster = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n";
         check(&format!("{cluster}networking:\n  podSubnett: x\n"), "unknown field \"networking.podSubnett\"");
         check(&format!("{cluster}---\n{cluster}"), "two of this kind");
-        check(&format!("{cluster}proxy: {{disabled: perhaps}}\n"), "line 3");
+        check(&format!("{cluster}proxy: {{disabled: perhaps}}\n"), "proxy.disabled: invalid type");
         check("kind: ClusterConfiguration\n", "mandatory");
         check("apiVersion: v1\nkind: Pod\n", "no kind \"Pod\" is registered");
         check("apiVersion: kubeadm.k8s.io/v1beta2\nkind: ClusterConfiguration\n", "kubeadm config migrate");

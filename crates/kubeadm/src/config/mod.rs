@@ -8,6 +8,7 @@ pub mod types;
 pub mod validate;
 
 use anyhow::Result;
+use base::Order;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -51,7 +52,7 @@ fn tidy(value: Value) -> Value {
     };
     let mut fields: Vec<(String, Value)> = fields.into_iter().map(|(key, value)| (key, tidy(value))).collect();
     fields.retain(|(key, value)| !is_empty(value) || ALWAYS.contains(&key.as_str()) || key == "taints");
-    fields.sort_by(|a, b| a.0.cmp(&b.0));
+    fields.order_by(|a, b| a.0.cmp(&b.0));
     Value::Object(Map::from_iter(fields))
 }
 

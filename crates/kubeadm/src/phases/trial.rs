@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use base::Order;
 
 use crate::root::{KUBERNETES, Root};
 use crate::settings::Settings;
@@ -41,7 +42,7 @@ impl Trial {
                 if path.is_dir() { folders.push(path) } else { files.push(path) }
             }
         }
-        files.sort();
+        files.order();
         Ok(files)
     }
 

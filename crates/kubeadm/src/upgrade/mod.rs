@@ -158,7 +158,7 @@ async fn work(kubeconfig: Option<&Path>, told: &UpgradeStep, timeouts: Timeouts,
 
 fn of_machine(root: &Root) -> Result<InitConfiguration> {
     let text = root.read(manifest("kube-apiserver"))?.unwrap_or_default();
-    let apiserver: serde_json::Value = serde_saphyr::from_str(&text).unwrap_or_default();
+    let apiserver: serde_json::Value = yaml::value(&text).unwrap_or_default();
     let told = |name: &str| flag(&apiserver, name).unwrap_or_default().to_owned();
     let local_api_endpoint =
         Endpoint { advertise_address: told("advertise-address"), bind_port: told("secure-port").parse().unwrap_or(6443) };

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use api::core::v1::Node;
+use base::Order;
 use clap::Args;
 use client::{Api, Client, ResourceExt};
 use kube::api::ListParams;
@@ -187,7 +188,7 @@ fn asked_for(metrics: &str, target: &str) -> Vec<String> {
         })
     });
     let mut found: Vec<String> = found.collect();
-    found.sort();
+    found.order();
     found.dedup();
     found
 }

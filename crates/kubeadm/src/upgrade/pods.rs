@@ -23,7 +23,7 @@ const PROGRAM: &str = "/metadata/annotations/oxikube.io~1program";
 const HASH: &str = "kubernetes.io/config.hash";
 
 fn parse(text: &str) -> Value {
-    serde_saphyr::from_str(text).unwrap_or_default()
+    yaml::value(text).unwrap_or_default()
 }
 
 /// The program that a manifest was written for.

@@ -159,7 +159,7 @@ async fn serve(session: &Session, pod: &Value, addresses: Vec<Address>, forwards
             let (near, far) = tokio::io::duplex(64 * 1024);
             let lost = lost.clone();
             tasks.spawn("tunnel", async move {
-                if let Err(error) = tunnel_to_server(socket, far).await {
+                if let Err(error) = tunnel_to_server(Box::new(socket), Box::new(far)).await {
                     tracing::debug!(%error, "the tunnel ended");
                 }
                 _ = lost.send(()).await;

@@ -1,6 +1,7 @@
 //! Strategic merge patches, which know the keys of lists (apimachinery/pkg/util/strategicpatch). `kinds::patch` is the other side: it applies them.
 
 use anyhow::{Result, anyhow};
+use base::Order;
 use kinds::patch::{DELETE_ITEMS, DIRECTIVE, Place, RETAIN_KEYS, SET_ORDER};
 use serde_json::{Value, json};
 
@@ -161,7 +162,7 @@ fn joined(mut patch: Object, more: Object, place: Place) -> Object {
             };
             order.iter().position(is_same).unwrap_or(usize::MAX)
         };
-        patch.get_mut(&key).and_then(Value::as_array_mut).into_iter().for_each(|items| items.sort_by_key(rank));
+        patch.get_mut(&key).and_then(Value::as_array_mut).into_iter().for_each(|items| items.order_by_key(rank));
     }
     patch
 }

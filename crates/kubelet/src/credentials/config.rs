@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::field::{self, FieldErrors};
+use base::Order;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -91,12 +92,12 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
     let known = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "json" || ending == "yaml" || ending == "yml");
     let mut files: Vec<PathBuf> =
         entries.filter_map(Result::ok).map(|entry| entry.path()).filter(known).filter(|path| !path.is_dir()).collect();
-    files.sort();
+    files.order();
     if files.is_empty() { Err(format!("no configuration files found in directory {folder:?}")) } else { Ok(files) }
 }
 
 fn parse(text: &str) -> Result<Vec<Provider>, String> {
-    let value: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    let value: Value = yaml::value(text).map_err(|error| error.to_string())?;
     let (version, kind) = (value["apiVersion"].as_str().unwrap_or_default(), value["kind"].as_str().unwrap_or_default());
     if kind != KIND || !VERSIONS.contains(&version) {
         return Err(format!("no kind {kind:?} is registered for version {version:?}"));

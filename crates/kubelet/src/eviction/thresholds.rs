@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use base::Order;
 use tokio::time::Instant;
 
 use crate::node::info;
@@ -116,7 +117,7 @@ impl Watch {
                 crossed.push(Crossed { threshold, value, limit });
             }
         }
-        crossed.sort_by_key(|crossed| (!crossed.threshold.signal.starts_with("memory."), crossed.threshold.signal.starts_with("pid.")));
+        crossed.order_by_key(|crossed| (!crossed.threshold.signal.starts_with("memory."), crossed.threshold.signal.starts_with("pid.")));
         crossed
     }
 

@@ -10,6 +10,7 @@ use api::core::v1::{
     NodeStatus, Taint,
 };
 use client::{Api, EventType};
+use codec::Codec;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use tokio::time::Instant;
@@ -146,7 +147,7 @@ impl Reporter {
         if !due {
             return Ok(());
         }
-        let mut fields = json!(status);
+        let mut fields = status.encode_value();
         if let Some(list) = fields["addresses"].as_array_mut() {
             list.insert(0, json!({"$patch": "replace"}));
         }

@@ -1,6 +1,7 @@
 //! The node's conditions and images as values. Pure (pkg/kubelet/nodestatus/setters.go).
 
 use api::core::v1::{ContainerImage, NodeCondition};
+use base::Order;
 use k8s_cri::v1 as pb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -83,7 +84,7 @@ fn condition(old: &[NodeCondition], type_: &str, holds: bool, reason: &str, mess
 
 /// The largest images first, digests before tags; `most`: how many, where -1 is all (nodeStatusMaxImages).
 pub fn images(mut list: Vec<pb::Image>, most: i64) -> Vec<ContainerImage> {
-    list.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.id.cmp(&b.id)));
+    list.order_by(|a, b| b.size.cmp(&a.size).then_with(|| a.id.cmp(&b.id)));
     list.into_iter()
         .take(usize::try_from(most).unwrap_or(usize::MAX))
         .map(|image| ContainerImage {

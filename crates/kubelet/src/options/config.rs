@@ -276,7 +276,7 @@ pub fn decode(whole: &Value) -> Result<KubeletConfiguration, ConfigError> {
             if let (Some(place), Some(value)) = (only.pointer_mut(&path), whole.pointer(&path)) {
                 *place = value.clone();
             }
-            KubeletConfiguration::deserialize(only).is_err()
+            KubeletConfiguration::deserialize(&only).is_err()
         };
         let name = FIELDS.iter().map(|field| field.name).find(alone).unwrap_or_default();
         ConfigError::Invalid(format!("{name}: {error}"))

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use base::Order;
 use serde_json::Value;
 
 use super::ConfigError;
@@ -27,7 +28,7 @@ fn drop_ins(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
     let failed = |error: std::io::Error| ConfigError::File { path: folder.display().to_string(), cause: error.to_string() };
     let entries = std::fs::read_dir(folder).map_err(failed)?.collect::<Result<Vec<_>, _>>().map_err(failed)?;
     let mut paths: Vec<PathBuf> = entries.into_iter().map(|entry| entry.path()).collect();
-    paths.sort();
+    paths.order();
     let mut files = Vec::new();
     for path in paths {
         if path.is_dir() {
@@ -40,7 +41,7 @@ fn drop_ins(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
 }
 
 fn parse(text: &str) -> Result<Given, String> {
-    let mut value: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    let mut value: Value = yaml::value(text).map_err(|error| error.to_string())?;
     let kind = (value["apiVersion"].as_str(), value["kind"].as_str());
     if kind != (Some("kubelet.config.k8s.io/v1beta1"), Some("KubeletConfiguration")) {
         return Err(format!("no kind {:?} is registered for version {:?}", kind.1.unwrap_or_default(), kind.0.unwrap_or_default()));

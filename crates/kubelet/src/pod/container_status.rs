@@ -6,6 +6,7 @@ use api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, ContainerUser,
     LinuxContainerUser, Pod, VolumeMountStatus,
 };
+use base::Order;
 
 use super::resize::Resize;
 use super::resources::in_use;
@@ -63,7 +64,7 @@ impl Input<'_> {
             .collect();
         // Upstream sorts by name where the spec has no say; init containers keep their order.
         if !matches!(slot(0), Slot::Init(_)) {
-            out.sort_by(|a, b| a.name.cmp(&b.name));
+            out.order_by(|a, b| a.name.cmp(&b.name));
         }
         out
     }

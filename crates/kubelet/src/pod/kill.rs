@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::core::v1::{ContainerPort, LifecycleHandler, Pod};
+use base::Order;
 use client::EventType;
 use futures::future::join_all;
 
@@ -75,7 +76,7 @@ pub async fn pod(context: &Context, pod: &Pod, runtime: &RuntimePod, grace: i64)
     let results = join_all(main.map(|record| container(context, pod, &ip, record, "", grace))).await;
     let mut failure = results.into_iter().find_map(Result::err);
     let mut last: Vec<&ContainerRecord> = living().filter(|record| sidecars.contains(&record.name.as_str())).collect();
-    last.sort_by_key(|record| std::cmp::Reverse(order.iter().position(|name| *name == record.name)));
+    last.order_by_key(|record| std::cmp::Reverse(order.iter().position(|name| *name == record.name)));
     for record in last {
         let used = i64::try_from(started.elapsed().as_secs()).unwrap_or(grace);
         let left = if grace > 0 { (grace - used).max(MINIMUM_GRACE.min(grace)) } else { 0 };

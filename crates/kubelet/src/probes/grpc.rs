@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::net::TcpStream;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
@@ -47,7 +48,17 @@ async fn ask(host: &str, port: i32, service: &str) -> Result<i32, String> {
     let bracketed = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let endpoint = Endpoint::from_shared(format!("http://{bracketed}:{port}")).map_err(|error| error.to_string())?;
     let endpoint = endpoint.user_agent("kube-probe/1.36").map_err(|error| error.to_string())?;
-    let channel = endpoint.connect().await.map_err(|error| format!("error: failed to connect service \"{host}:{port}\": {error}"))?;
+    let address = format!("{bracketed}:{port}");
+    let dial: wire::Dial = Box::new(move || {
+        let address = address.clone();
+        Box::pin(async move {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream) as wire::Stream)
+        })
+    });
+    let channel =
+        wire::grpc(endpoint, dial).await.map_err(|error| format!("error: failed to connect service \"{host}:{port}\": {error}"))?;
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.map_err(|error| error.to_string())?;
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");

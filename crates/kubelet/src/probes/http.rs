@@ -87,13 +87,13 @@ async fn once(target: &Target) -> Result<Answer, String> {
     let stream =
         TcpStream::connect(address).await.map_err(|error| format!("dial tcp {}:{}: {}", target.host, target.port, dial_text(&error)))?;
     if !target.tls {
-        return exchange(target, TokioIo::new(stream)).await;
+        return exchange(target, Box::new(stream)).await;
     }
     let name = ServerName::try_from(target.host.clone()).map_err(|error| error.to_string())?;
     let config = if target.strict { strict_config()? } else { INSECURE.clone() };
     let connector = tokio_rustls::TlsConnector::from(config);
     let stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
-    exchange(target, TokioIo::new(stream)).await
+    exchange(target, Box::new(stream)).await
 }
 
 /// `connect: connection refused`, as Go says it.
@@ -106,11 +106,8 @@ pub fn dial_text(error: &std::io::Error) -> String {
     }
 }
 
-async fn exchange<T>(target: &Target, io: T) -> Result<Answer, String>
-where
-    T: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.map_err(|error| error.to_string())?;
+async fn exchange(target: &Target, stream: wire::Stream) -> Result<Answer, String> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     let request = request(target)?;
     let asking = async {
         let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;

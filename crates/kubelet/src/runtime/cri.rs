@@ -5,13 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use k8s_cri::v1 as pb;
 use pb::image_service_client::ImageServiceClient;
 use pb::runtime_service_client::RuntimeServiceClient;
 use tokio::net::UnixStream;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tower::service_fn;
+use tonic::transport::Channel;
 
 use crate::cgroups::Driver;
 use crate::meters::Meters;
@@ -101,13 +99,9 @@ fn socket_path(endpoint: &str) -> Result<PathBuf, CriError> {
 
 /// Connects at the first call.
 pub fn channel(socket: PathBuf) -> Channel {
-    let connector = service_fn(move |_: Uri| {
-        let socket = socket.clone();
-        async move { UnixStream::connect(socket).await.map(TokioIo::new) }
-    });
     // Ends a pull, which has no limit, over a socket whose other end hangs. Go's gRPC servers refuse pings that come more often than every five minutes.
-    let endpoint = Endpoint::from_static("http://localhost").http2_keep_alive_interval(PING).keep_alive_timeout(PING_TIMEOUT);
-    endpoint.connect_with_connector_lazy(connector)
+    let endpoint = wire::unnamed().http2_keep_alive_interval(PING).keep_alive_timeout(PING_TIMEOUT);
+    wire::grpc_lazily(&endpoint, wire::unix(socket))
 }
 
 impl Cri {

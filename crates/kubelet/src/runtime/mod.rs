@@ -8,6 +8,7 @@ pub mod pleg;
 
 use std::collections::HashMap;
 
+use base::Order;
 use futures::future::try_join_all;
 use k8s_cri::v1 as pb;
 
@@ -26,8 +27,8 @@ pub async fn inspect(cri: &Cri, uid: &str, known: &RuntimePod) -> Result<Runtime
     let (sandboxes, containers) = tokio::try_join!(sandboxes, containers)?;
     let mut pod =
         RuntimePod { sandboxes: sandboxes.into_iter().flatten().collect(), containers: containers.into_iter().flatten().collect() };
-    pod.sandboxes.sort_by_key(|sandbox| std::cmp::Reverse((sandbox.created_ns, sandbox.attempt)));
-    pod.containers.sort_by_key(|container| std::cmp::Reverse((container.created_ns, container.restart_count)));
+    pod.sandboxes.order_by_key(|sandbox| std::cmp::Reverse((sandbox.created_ns, sandbox.attempt)));
+    pod.containers.order_by_key(|container| std::cmp::Reverse((container.created_ns, container.restart_count)));
     Ok(pod)
 }
 

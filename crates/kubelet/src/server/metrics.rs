@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use base::Order;
 use serde_json::Value;
 
 use super::stats::Summary;
@@ -190,7 +191,7 @@ fn use_of(summary: &Summary, out: &mut String) {
 pub fn probes(context: &Context) -> String {
     let mut samples: Vec<(String, f64)> =
         context.probe_totals.lock().iter().map(|(labels, count)| (labels.clone(), *count as f64)).collect();
-    samples.sort_by(|a, b| a.0.cmp(&b.0));
+    samples.order_by(|a, b| a.0.cmp(&b.0));
     let mut out = String::new();
     let help = "Cumulative number of a liveness, readiness or startup probe for a container by result.";
     family(&mut out, "prober_probe_total", "counter", help, &samples);

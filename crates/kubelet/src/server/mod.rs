@@ -16,6 +16,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Boxed;
+use futures::FutureExt;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -176,13 +178,11 @@ impl Server {
         let chain: Arc<Vec<CertificateDer<'static>>> = Arc::new(
             tls.get_ref().1.peer_certificates().map(|chain| chain.iter().map(|der| der.clone().into_owned()).collect()).unwrap_or_default(),
         );
-        let service = service_fn(move |request: Request<Incoming>| {
+        let answer = move |request| {
             let (this, chain) = (self.clone(), chain.clone());
-            async move { Ok::<_, std::convert::Infallible>(this.answer(&chain, request).await) }
-        });
-        if let Err(error) = Builder::new(TokioExecutor::new()).serve_connection_with_upgrades(TokioIo::new(tls), service).await {
-            tracing::debug!(%error, "a connection ended");
-        }
+            async move { this.answer(&chain, request).await }.boxed()
+        };
+        talk(Box::new(tls), Box::new(answer)).await;
     }
 
     async fn answer(&self, chain: &[CertificateDer<'static>], request: Request<Incoming>) -> http::Response<answers::Body> {
@@ -193,6 +193,15 @@ impl Server {
             Err(Refusal::Forbidden(cause)) => answers::text(StatusCode::FORBIDDEN, &cause),
             Err(Refusal::Failed(cause)) => answers::text(StatusCode::INTERNAL_SERVER_ERROR, &cause),
         }
+    }
+}
+
+type Answer = Box<dyn Fn(Request<Incoming>) -> Boxed<'static, http::Response<answers::Body>> + Send + Sync>;
+
+async fn talk(stream: wire::Stream, answer: Answer) {
+    let service = service_fn(move |request| answer(request).map(Ok::<_, std::convert::Infallible>));
+    if let Err(error) = Builder::new(TokioExecutor::new()).serve_connection_with_upgrades(TokioIo::new(stream), service).await {
+        tracing::debug!(%error, "a connection ended");
     }
 }
 
@@ -215,21 +224,17 @@ async fn serve_openly(listener: TcpListener, routes: Arc<Routes>, paths: &'stati
     loop {
         let stream = taken(&listener).await;
         let routes_of_connection = routes.clone();
-        let service = service_fn(move |request: Request<Incoming>| {
+        let answer = move |request: Request<Incoming>| {
             let routes = routes_of_connection.clone();
             async move {
                 let first = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
-                let answer = match paths.contains(&first) {
+                match paths.contains(&first) {
                     true => routes.answer(request).await,
                     false => answers::text(StatusCode::NOT_FOUND, "404 page not found\n"),
-                };
-                Ok::<_, std::convert::Infallible>(answer)
+                }
             }
-        });
-        routes.spawn(async move {
-            if let Err(error) = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await {
-                tracing::debug!(%error, "a connection without TLS ended");
-            }
-        });
+            .boxed()
+        };
+        routes.spawn(talk(Box::new(stream), Box::new(answer)));
     }
 }

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::core::v1::Pod;
+use base::Order;
+use codec::Codec;
 use http::header::USER_AGENT;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
@@ -135,7 +137,7 @@ impl Routes {
             if let Some(status) = self.context.statuses.get(crate::pod::uid(&pod)) {
                 pod.status = Some(status);
             }
-            pod
+            pod.encode_value()
         });
         answers::json(&json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": shown.collect::<Vec<_>>()}))
     }
@@ -334,7 +336,7 @@ fn open_host_log(relative: &Path) -> std::io::Result<HostLog> {
     }
     let mut names: Vec<String> =
         std::fs::read_dir(&link)?.filter_map(Result::ok).map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort();
+    names.order();
     Ok(HostLog::Folder(names))
 }
 

@@ -109,6 +109,7 @@ pub async fn ask(url: &str, method: &Method, headers: &HeaderMap) -> Result<Resp
     let address = (authority.host().trim_matches(['[', ']']).to_owned(), authority.port_u16().unwrap_or(80));
     let stream = TcpStream::connect(address).await.map_err(|error| format!("the runtime's streaming server {authority}: {error}"))?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    let stream: wire::Stream = Box::new(stream);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {

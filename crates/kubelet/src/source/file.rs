@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::Pod;
+use base::Order;
 use tokio::sync::mpsc;
 
 use super::{Source, manifest};
@@ -80,7 +81,7 @@ fn stamps(path: &Path) -> std::io::Result<Vec<(PathBuf, u64, i64)>> {
     let entries = std::fs::read_dir(path)?.filter_map(Result::ok).map(|entry| entry.path());
     let visible = |file: &PathBuf| file.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'));
     let mut out: Vec<_> = entries.filter(visible).filter_map(stamp).collect();
-    out.sort();
+    out.order();
     Ok(out)
 }
 

@@ -10,7 +10,7 @@ use crate::runtime::labels::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
 
 /// YAML or JSON.
 pub fn value(text: &str) -> Result<Value, String> {
-    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { legacy_octal_numbers: true }).map_err(|error| error.to_string())
+    yaml::object(text).map_err(|error| error.to_string())
 }
 
 /// Name with the node's, namespace, UID by its `text`, tolerating everything.

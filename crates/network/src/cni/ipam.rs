@@ -10,6 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
+use base::Order;
 use ipnet::IpNet;
 use rustix::fs::{FlockOperation, flock};
 
@@ -117,7 +118,7 @@ impl Ipam {
             Some((since, *ip, mappings))
         };
         let mut ports: Vec<_> = self.taken.iter().filter_map(read).collect();
-        ports.sort_by_key(|(since, ip, _)| (*since, *ip));
+        ports.order_by_key(|(since, ip, _)| (*since, *ip));
         ports.into_iter().map(|(_, ip, mappings)| (ip, mappings)).collect()
     }
 

@@ -8,6 +8,7 @@ mod rules;
 
 use std::fmt;
 
+use base::Order;
 use host::filter::{BaseChain, Contents, Hook};
 use host::ruleset::Family;
 use host::{Error, Net};
@@ -158,7 +159,7 @@ fn pods_have_ipv6(net: &dyn Net) -> Result<bool, Error> {
 fn foreign_chains(net: &dyn Net) -> Result<Vec<BaseChain>, Error> {
     let mut chains = net.base_chains()?;
     chains.retain(|chain| !HARMLESS.contains(&chain.table.as_str()));
-    chains.sort();
+    chains.order();
     Ok(chains)
 }
 

@@ -8,6 +8,7 @@ mod zstd;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use base::Order;
 use serde_json::json;
 
 use self::archive::{Entry, archive};
@@ -77,7 +78,7 @@ fn program_archive(program: &Path) -> Result<Vec<u8>> {
     let mut files = vec![filter.clone()];
     files.extend(host::programs::libraries(&filter)?);
     files.extend(host::programs::libraries(program)?);
-    files.sort();
+    files.order();
     files.dedup();
     let mut entries = vec![
         Entry::Folder("etc", 0o755),

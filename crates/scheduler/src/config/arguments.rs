@@ -157,7 +157,7 @@ impl<'a> Arguments<'a> {
         if args.is_null() {
             return Ok(T::default());
         }
-        serde_json::from_value(args).map_err(|error| format!("pluginConfig of {plugin}: {error}"))
+        yaml::leniently(&args).map_err(|error| format!("pluginConfig of {plugin}: {error}"))
     }
 
     /// The default plugin of this name with its arguments; `None` where it takes none.

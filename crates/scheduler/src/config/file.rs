@@ -178,7 +178,7 @@ impl ConfigFile {
     }
 
     pub fn parse(text: &str) -> Result<Self, SchedulerError> {
-        let file: Self = serde_saphyr::from_str(text).map_err(|error| SchedulerError::Config(error.to_string()))?;
+        let file: Self = yaml::read(text).map_err(SchedulerError::Config)?;
         if file.api_version != "kubescheduler.config.k8s.io/v1" || file.kind != "KubeSchedulerConfiguration" {
             return Err(SchedulerError::Config(format!(
                 "apiVersion {:?}, kind {:?}: wanted kubescheduler.config.k8s.io/v1, KubeSchedulerConfiguration",

@@ -116,7 +116,7 @@ struct Translated {
 
 /// The KubeSchedulerConfiguration that says the same.
 pub fn translate(text: &str) -> Result<Value, String> {
-    let policy: Policy = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    let policy: Policy = yaml::read(text)?;
     if policy.kind != "Policy" || !["", "v1", "kubescheduler.config.k8s.io/v1"].contains(&policy.api_version.as_str()) {
         return Err(format!("apiVersion {:?}, kind {:?}: wanted v1, Policy", policy.api_version, policy.kind));
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::Order;
 use parking_lot::Mutex;
 use raft::eraftpb::{Entry, HardState};
 use rand::rngs::StdRng;
@@ -214,7 +215,7 @@ fn begin(journal: &mut Journal, log: &mut Log, hard: &mut HardState, options: &M
     if let Bootstrap::New(members) = &options.bootstrap {
         check_members(members, options.member_id)?;
         let mut members = members.clone();
-        members.sort_by_key(|member| member.id);
+        members.order_by_key(|member| member.id);
         for (index, member) in (1..).zip(members) {
             // Nobody's name: nobody waits for it.
             let mut context = vec![0; NAME_BYTES];

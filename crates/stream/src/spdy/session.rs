@@ -73,25 +73,16 @@ pub struct StreamSender {
 
 impl Session {
     /// Speaks as the client (odd stream ids) over an upgraded connection.
-    pub fn client<C>(connection: C, tasks: &Tasks) -> Self
-    where
-        C: AsyncRead + AsyncWrite + Send + 'static,
-    {
-        Self::start(connection, 1, tasks).0
+    pub fn client(connection: impl wire::Io + 'static, tasks: &Tasks) -> Self {
+        Self::start(Box::new(connection), 1, tasks).0
     }
 
     /// Speaks as the server; the receiver yields the streams that the peer opens.
-    pub fn server<C>(connection: C, tasks: &Tasks) -> (Self, mpsc::Receiver<Stream>)
-    where
-        C: AsyncRead + AsyncWrite + Send + 'static,
-    {
-        Self::start(connection, 2, tasks)
+    pub fn server(connection: impl wire::Io + 'static, tasks: &Tasks) -> (Self, mpsc::Receiver<Stream>) {
+        Self::start(Box::new(connection), 2, tasks)
     }
 
-    fn start<C>(connection: C, first_id: u32, tasks: &Tasks) -> (Self, mpsc::Receiver<Stream>)
-    where
-        C: AsyncRead + AsyncWrite + Send + 'static,
-    {
+    fn start(connection: wire::Stream, first_id: u32, tasks: &Tasks) -> (Self, mpsc::Receiver<Stream>) {
         let (reader, writer) = tokio::io::split(connection);
         let (writes, to_write) = mpsc::channel(QUEUED_WRITES);
         let (opened, accepting) = mpsc::channel(QUEUED_FRAMES);

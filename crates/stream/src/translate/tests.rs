@@ -41,7 +41,7 @@ async fn a_command_with_input_runs_to_its_end() {
     let (near, far) = tokio::io::duplex(4096);
     tasks.spawn("cat", cat(theirs, tasks.clone()));
     let command = Command { stdin: true, stdout: true, ..Command::default() };
-    let translation = tokio::spawn(remote_command(far, runtime, command));
+    let translation = tokio::spawn(remote_command(Box::new(far), Box::new(runtime), command));
     let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
     for part in ["hello ", "world"] {
         client.send(Message::Binary([&[STDIN], part.as_bytes()].concat().into())).await.unwrap();
@@ -72,7 +72,7 @@ async fn a_client_that_closes_is_answered() {
     let (near, far) = tokio::io::duplex(4096);
     tasks.spawn("cat", cat(theirs, tasks.clone()));
     let command = Command { stdin: true, stdout: true, ..Command::default() };
-    let translation = tokio::spawn(remote_command(far, runtime, command));
+    let translation = tokio::spawn(remote_command(Box::new(far), Box::new(runtime), command));
     let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
     client.close(None).await.unwrap();
     assert!(matches!(client.next().await, Some(Ok(Message::Close(_)))));
@@ -100,7 +100,7 @@ async fn a_command_that_takes_no_input_is_heard_to_its_end() {
         }
     });
     let command = Command { stdin: true, stdout: true, ..Command::default() };
-    let translation = tokio::spawn(remote_command(far, runtime, command));
+    let translation = tokio::spawn(remote_command(Box::new(far), Box::new(runtime), command));
     let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
     for _ in 0..50 {
         client.send(Message::Binary(vec![STDIN, b'x'].into())).await.unwrap();
@@ -116,7 +116,7 @@ async fn a_command_that_takes_no_input_is_heard_to_its_end() {
 async fn a_tunnel_carries_bytes() {
     let (runtime, mut theirs) = tokio::io::duplex(64);
     let (near, far) = tokio::io::duplex(64);
-    let tunnel = tokio::spawn(tunnel(far, runtime));
+    let tunnel = tokio::spawn(tunnel(Box::new(far), Box::new(runtime)));
     let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
     client.send(Message::Binary(Bytes::from_static(b"ping"))).await.unwrap();
     let mut buffer = [0; 4];

@@ -2,6 +2,7 @@
 //! Upstream: staging/src/k8s.io/pod-security-admission/policy, one file per check; findings come in the order of the checks' ids.
 
 use api::core::v1::{LifecycleHandler, PodSpec, Probe, SELinuxOptions, SecurityContext, Volume};
+use base::Order;
 use codec::Codec;
 
 use super::{Level, Policy};
@@ -47,7 +48,7 @@ fn quoted<T: AsRef<str>>(list: &[T]) -> String {
 }
 
 fn unique<T: Ord>(mut list: Vec<T>) -> Vec<T> {
-    list.sort();
+    list.order();
     list.dedup();
     list
 }

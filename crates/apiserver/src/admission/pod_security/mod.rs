@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use api::core::v1::{Namespace, Pod, PodSpec};
 use api::{FieldErrors, StatusError};
 use base::Boxed;
+use base::Order;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid, templates};
 use crate::Objects;
@@ -141,7 +142,7 @@ impl PodSecurity {
                 _ => format!("{pod} (and {} other pods): {what}", count - 1),
             })
             .collect();
-        lines.sort();
+        lines.order();
         request.record.warn(lines);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::StatusError;
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef};
 use base::Boxed;
+use base::Order;
 
 use super::policy::{GROUP, on, urls};
 use super::rules::{compact, show, uncovered};
@@ -48,7 +49,7 @@ impl Escalation {
             return Ok(());
         }
         let mut lines: Vec<String> = compact(missing).iter().map(show).collect();
-        lines.sort();
+        lines.order();
         lines.dedup();
         let user = request.user;
         let groups = user.groups.iter().map(|g| format!("{g:?}")).collect::<Vec<_>>().join(" ");

@@ -2,6 +2,7 @@
 //! and the schema's defaults must keep them.
 
 use api::{FieldErrors, Path};
+use base::Order;
 use cel::{Bounded, Program, Type};
 use serde_json::Value;
 
@@ -48,7 +49,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
     let mut check = Check { errors, total: 0, dear: Vec::new(), defaults: Vec::new() };
     check.schema(&Place { path: path.clone(), count: Some(1), lost_in: None, is_in_map: false }, schema, &declared.value);
     if check.total > TOTAL_LIMIT {
-        check.dear.sort_by(|(a, _), (b, _)| b.cmp(a));
+        check.dear.order_by(|(a, _), (b, _)| b.cmp(a));
         for (_, path) in check.dear.iter().take(4) {
             let detail = "contributed to estimated rule & messageExpression cost total exceeding cost limit for entire OpenAPIv3 schema";
             check.errors.forbidden(path, detail);

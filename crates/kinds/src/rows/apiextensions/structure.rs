@@ -2,6 +2,7 @@
 //! (apiextensions-apiserver/pkg/apiserver/schema/validation.go). Without that, nothing could say which fields an object may have.
 
 use api::{FieldErrors, Path};
+use base::Order;
 use serde_json::{Map, Value, json};
 
 use crate::custom::structure::flag;
@@ -22,7 +23,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
     let mut found = FieldErrors::default();
     invariants(&mut found, path, schema, Level::Root);
     alternatives_are_known(&mut found, (path, schema), (path, schema));
-    found.0.sort_by_cached_key(ToString::to_string);
+    found.0.order_by_cached_key(ToString::to_string);
     errors.0.extend(found.0);
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Component, Path};
 
+use base::Order;
 use client::kube::client::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 
@@ -69,7 +70,7 @@ fn listing(folder: &Path) -> std::io::Result<String> {
         let entry = entry?;
         names.push(format!("{}{}", entry.file_name().to_string_lossy(), if entry.path().is_dir() { "/" } else { "" }));
     }
-    names.sort();
+    names.order();
     let mut text = "<!doctype html>\n<meta name=\"viewport\" content=\"width=device-width\">\n<pre>\n".to_owned();
     for name in names {
         let shown = name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&#34;").replace('\'', "&#39;");

@@ -7,6 +7,7 @@ pub use plain::means_something_else;
 use std::cmp::Ordering;
 use std::fmt::Write;
 
+use base::Order;
 use serde_json::{Number, Value};
 
 use super::go::{self, Num};
@@ -89,7 +90,7 @@ impl Writer {
                 let outer = self.indent;
                 self.indent = Some(outer.map_or(0, |indent| indent + 2));
                 let mut fields: Vec<_> = fields.iter().collect();
-                fields.sort_by(|a, b| by_key(a.0, b.0));
+                fields.order_by(|a, b| by_key(a.0, b.0));
                 for (key, field) in fields {
                     self.line();
                     if key.contains(is_break) || key.len() > 128 {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::core::v1::{Container, Pod};
+use base::Order;
 use client::EventType;
 use host::cgroups::Limits;
 
@@ -149,7 +150,7 @@ impl Worker {
 fn in_order<'a>(containers: &'a [(Container, String)], before: &Pod, resource: Resource) -> Vec<&'a (Container, String)> {
     let sizes = Sizes::of(before);
     let mut out: Vec<&(Container, String)> = containers.iter().collect();
-    out.sort_by_key(|(container, _)| {
+    out.order_by_key(|(container, _)| {
         let before = Container { resources: sizes.containers.get(&container.name).cloned(), ..Container::default() };
         resource.size(container) > resource.size(&before)
     });

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use stream::spdy::{Session, Stream, StreamSender};
 use stream::translate::{self, Command};
 use stream::upgrade::{self, Upgrade};
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
 use super::replay::Output;
@@ -29,9 +29,6 @@ pub enum Offer {
     Spdy,
     WebSocket(&'static str),
 }
-
-pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<C: AsyncRead + AsyncWrite + Send + Unpin> Connection for C {}
 
 impl Offer {
     /// `None` when it speaks none of the newer protocols.
@@ -52,7 +49,7 @@ impl Offer {
         self,
         mut request: Request<Incoming>,
         streams: Streams,
-    ) -> (Response<Body>, impl Future<Output = Result<Box<dyn Connection>, String>> + Send) {
+    ) -> (Response<Body>, impl Future<Output = Result<wire::Stream, String>> + Send) {
         let mut response = text(StatusCode::SWITCHING_PROTOCOLS, "");
         let headers = match self {
             Self::Spdy => {
@@ -70,7 +67,7 @@ impl Offer {
         let connection = async move {
             let connection = TokioIo::new(upgraded.await.map_err(|error| error.to_string())?);
             Ok(match self {
-                Self::Spdy => Box::new(connection) as Box<dyn Connection>,
+                Self::Spdy => Box::new(connection) as wire::Stream,
                 Self::WebSocket(_) => Box::new(translated(connection, streams)),
             })
         };
@@ -79,11 +76,11 @@ impl Offer {
 }
 
 /// The same code serves both protocols: a translator stands between.
-fn translated<C: Connection + 'static>(connection: C, streams: Streams) -> DuplexStream {
+fn translated<C: wire::Io + 'static>(connection: C, streams: Streams) -> DuplexStream {
     let (near, far) = tokio::io::duplex(BUFFER_BYTES);
     let Streams { stdin, stdout, stderr, tty } = streams;
     tokio::spawn(async move {
-        if let Err(error) = translate::remote_command(connection, far, Command { stdin, stdout, stderr, tty }).await {
+        if let Err(error) = translate::remote_command(Box::new(connection), Box::new(far), Command { stdin, stdout, stderr, tty }).await {
             tracing::debug!(%error, "an attached WebSocket ended");
         }
     });
@@ -116,7 +113,7 @@ pub struct Inputs {
 }
 
 impl Client {
-    pub async fn wait(connection: Box<dyn Connection>, wanted: Streams, tasks: &Tasks) -> Result<(Self, Leaving), String> {
+    pub async fn wait(connection: wire::Stream, wanted: Streams, tasks: &Tasks) -> Result<(Self, Leaving), String> {
         let (session, mut opened) = Session::server(connection, tasks);
         let count = 1 + [wanted.stdin, wanted.stdout, wanted.stderr, wanted.tty].into_iter().filter(|wanted| *wanted).count();
         let mut streams = Vec::new();

@@ -1,0 +1,35 @@
+//! YAML as JSON values, and values as the types of configuration files. Reading a text by its type would make tens of kilobytes of code for each struct.
+//! Must not know any kind of file.
+
+mod repeated;
+mod typed;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+pub use serde_saphyr::Error;
+
+pub use self::repeated::last_wins;
+pub use self::typed::{Fault, exactly, leniently};
+
+pub fn value(text: &str) -> Result<Value, Error> {
+    serde_saphyr::from_str(text)
+}
+
+/// As Go reads objects: 0644 is octal.
+pub fn object(text: &str) -> Result<Value, Error> {
+    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { legacy_octal_numbers: true })
+}
+
+pub fn text(value: &Value) -> Result<String, String> {
+    serde_saphyr::to_string(value).map_err(|error| error.to_string())
+}
+
+/// A file, `leniently`.
+pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    leniently(&with_words(text)?).map_err(|fault| fault.to_string())
+}
+
+/// `no` and `on` stay words: the type says whether they are more.
+fn with_words(text: &str) -> Result<Value, String> {
+    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { strict_booleans: true }).map_err(|error| error.to_string())
+}
