@@ -14,7 +14,20 @@ fn main() -> Result<(), Failure> {
     let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").ok_or("cargo sets OUT_DIR")?);
     std::fs::write(out.join("schema.rs"), schema(&files)?)?;
     tonic_prost_build::configure().bytes(".").build_transport(false).compile_fds(files)?;
+    // Clients make their calls with one piece of code. tonic has no setting for that; with other words there they would only be larger.
+    let path = out.join("etcdserverpb.rs");
+    let code = std::fs::read_to_string(&path)?;
+    std::fs::write(path, code.split("pub async fn ").map(by_wire).collect::<Vec<_>>().join("pub async fn "))?;
     Ok(())
+}
+
+/// A method of a client, and what follows it.
+fn by_wire(method: &str) -> String {
+    const CALL: &str = "self.inner.unary(req, path, codec)";
+    if !method.contains(CALL) {
+        return method.to_owned();
+    }
+    method.replace(CALL, "wire::unary(&mut self.inner, req, path)").replacen("let codec = tonic_prost::ProstCodec::default();", "", 1)
 }
 
 /// The types of all files, each with its full name as fields and methods call it.

@@ -173,6 +173,10 @@ impl ApiServer {
         Service { core: self.core.clone() }
     }
 
+    pub fn client(&self, user: client::InProcessUser) -> kube::Client {
+        client::in_process(self.service(), user)
+    }
+
     pub fn objects(&self) -> Objects {
         self.core.objects.clone()
     }
@@ -225,7 +229,7 @@ impl ApiServer {
         tasks.spawn("apiserver-encryption-keys", async move { storage.follow_keys(reloads).await });
         core.effects.start(core.storage.clone(), core.objects.clone(), tasks);
         let user = client::InProcessUser::new("system:apiserver", &["system:masters", "system:authenticated"]).running("kube-apiserver");
-        let client = client::in_process(self.service(), user);
+        let client = self.client(user);
         crate::effects::bootstrap::system_namespaces(&client).await.map_err(|error| StartError::Bootstrap(error.to_string()))?;
         core.auth.bootstrap(&client, &core.options.features(), tasks).await?;
         core.admission.bootstrap(&client, tasks).await?;

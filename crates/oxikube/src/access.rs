@@ -43,7 +43,7 @@ impl Access {
 /// A client inside this process with an identity of its own. `program`: what upstream calls the program that does this work.
 pub fn in_process(server: &ApiServer, program: &'static str, user: &str, groups: &[&str]) -> Client {
     let groups: Vec<&str> = groups.iter().copied().chain(["system:authenticated"]).collect();
-    client::in_process(server.service(), InProcessUser::new(user, &groups).running(program))
+    server.client(InProcessUser::new(user, &groups).running(program))
 }
 
 /// The same for the service account `name` of kube-system.

@@ -29,7 +29,7 @@ pub async fn follow_load() {
             allow(is_wanted);
         }
         if !is_wanted && look == 0 && is_large() {
-            crate::allocator::ask_to_give_back();
+            allocator::ask_to_give_back();
         }
         (before, is_allowed) = (now, is_wanted);
     }

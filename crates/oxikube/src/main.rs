@@ -7,7 +7,6 @@ macro_rules! say {
 
 mod access;
 mod addons;
-mod allocator;
 mod bygone;
 mod cleanup;
 mod cluster;
@@ -52,9 +51,6 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{CommandFactory, Parser, Subcommand};
-
-#[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Kubernetes in one binary.
 #[derive(Parser)]

@@ -7,12 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
-use k8s_cri::v1::image_service_client::ImageServiceClient;
-use k8s_cri::v1::runtime_service_client::RuntimeServiceClient;
 use k8s_cri::v1::{
     ImageSpec, ImageStatusRequest, ListImagesRequest, ListPodSandboxRequest, PodSandbox, PodSandboxState, RemoveImageRequest,
     RemovePodSandboxRequest, StatusRequest, StopPodSandboxRequest, VersionRequest,
 };
+use kubelet::runtime::calls::ask;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tonic::transport::Channel;
@@ -53,7 +52,7 @@ impl Runtime {
         let started = base::clock::monotonic();
         loop {
             let request = VersionRequest { version: "v1".into() };
-            let answer = tokio::time::timeout(PATIENCE, RuntimeServiceClient::new(channel.clone()).version(request)).await;
+            let answer = tokio::time::timeout(PATIENCE, ask(&channel, request)).await;
             match answer.with_context(|| format!("{} does not answer within {} s", socket.display(), PATIENCE.as_secs()))? {
                 Ok(answer) => return Ok(Self { socket: socket.to_owned(), channel, name: answer.into_inner().runtime_name }),
                 Err(status) if status.message().contains(INITIALIZING) && started.elapsed() < START_LIMIT => {
@@ -68,32 +67,28 @@ impl Runtime {
         }
     }
 
-    fn runtime(&self) -> RuntimeServiceClient<Channel> {
-        RuntimeServiceClient::new(self.channel.clone())
-    }
-
     /// The tags of the images that it has.
     pub async fn images(&self) -> Result<Vec<String>> {
-        let answer = ImageServiceClient::new(self.channel.clone()).list_images(ListImagesRequest::default()).await;
+        let answer = ask(&self.channel, ListImagesRequest::default()).await;
         Ok(answer.context("listing images")?.into_inner().images.into_iter().flat_map(|image| image.repo_tags).collect())
     }
 
     pub async fn image_id(&self, name: &str) -> Result<String> {
         let image = Some(ImageSpec { image: name.to_owned(), ..ImageSpec::default() });
-        let answer = ImageServiceClient::new(self.channel.clone()).image_status(ImageStatusRequest { image, verbose: false }).await;
+        let answer = ask(&self.channel, ImageStatusRequest { image, verbose: false }).await;
         let found = answer.with_context(|| format!("asking for the image {name}"))?.into_inner().image;
         Ok(found.with_context(|| format!("the runtime has no image {name}"))?.id)
     }
 
     pub async fn remove_image(&self, name: &str) -> Result<()> {
         let image = Some(ImageSpec { image: name.to_owned(), ..ImageSpec::default() });
-        let removed = ImageServiceClient::new(self.channel.clone()).remove_image(RemoveImageRequest { image }).await;
+        let removed = ask(&self.channel, RemoveImageRequest { image }).await;
         removed.map(drop).with_context(|| format!("removing the image {name}"))
     }
 
     /// The pods that kubelets made, with whether the one with the folder `kubelet_root` made them.
     async fn pods(&self, kubelet_root: &Path) -> Result<Vec<(PodSandbox, bool)>> {
-        let answer = self.runtime().list_pod_sandbox(ListPodSandboxRequest::default()).await.context("listing pod sandboxes")?;
+        let answer = ask(&self.channel, ListPodSandboxRequest::default()).await.context("listing pod sandboxes")?;
         let pods = answer.into_inner().items.into_iter().filter(|pod| pod.labels.contains_key(POD_NAME_LABEL));
         Ok(pods.map(|pod| (is_of(&pod.labels, kubelet_root), pod)).map(|(ours, pod)| (pod, ours)).collect())
     }
@@ -134,16 +129,16 @@ impl Runtime {
 
     async fn end_pod(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
-        let stopped = self.runtime().stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: pod_sandbox_id.clone() }).await;
+        let stopped = ask(&self.channel, StopPodSandboxRequest { pod_sandbox_id: pod_sandbox_id.clone() }).await;
         stopped.with_context(|| format!("stopping sandbox {id}"))?;
-        let removed = self.runtime().remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id }).await;
+        let removed = ask(&self.channel, RemovePodSandboxRequest { pod_sandbox_id }).await;
         removed.map(drop).with_context(|| format!("removing sandbox {id}"))
     }
 
     /// Asks the running process, whose flags and files may be anywhere.
     pub async fn network_folders(&self) -> Result<NetworkFolders> {
         let status =
-            self.runtime().status(StatusRequest { verbose: true }).await.context("asking the container runtime for its configuration")?;
+            ask(&self.channel, StatusRequest { verbose: true }).await.context("asking the container runtime for its configuration")?;
         if let Some(text) = status.into_inner().info.get("cniconfig") {
             return containerds_folders(text);
         }

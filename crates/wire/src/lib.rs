@@ -1,6 +1,8 @@
 //! Connections of any kind as one type, and gRPC clients over them: the code of HTTP/2 is made again for each type of connection, in each crate that names
 //! one. Must not know what is said.
 
+mod unary;
+
 use std::io;
 use std::path::PathBuf;
 
@@ -11,6 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::Service;
+
+pub use self::unary::unary;
 
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 

@@ -10,6 +10,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// The layer of each crate (ARCHITECTURE.md). A crate depends on lower layers only; inside its own only on what `SIDEWAYS` names.
 const LAYERS: &[(&str, u8)] = &[
     ("workspace-hack", 0),
+    ("allocator", 0),
     ("api", 0),
     ("base", 0),
     ("bbolt", 0),

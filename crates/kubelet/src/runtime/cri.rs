@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_cri::v1 as pb;
-use pb::image_service_client::ImageServiceClient;
 use pb::runtime_service_client::RuntimeServiceClient;
 use tokio::net::UnixStream;
 use tonic::transport::Channel;
@@ -14,9 +13,8 @@ use tonic::transport::Channel;
 use crate::cgroups::Driver;
 use crate::meters::Meters;
 use crate::runtime::SandboxRecord;
+use crate::runtime::calls::{MAX_MESSAGE_BYTES, ask};
 
-/// Upstream's cap of a CRI message (pkg/kubelet/cri: maxMsgSize).
-const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// How long the runtime may take to answer its first call.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const PING: Duration = Duration::from_secs(600);
@@ -82,8 +80,8 @@ pub struct ImagePlaces {
 /// A cheap-to-clone client of both CRI services.
 #[derive(Clone)]
 pub struct Cri {
-    runtime: RuntimeServiceClient<Channel>,
-    images: ImageServiceClient<Channel>,
+    runtime: Channel,
+    images: Channel,
     timeout: Duration,
     version: RuntimeVersion,
     /// Which of a pod's addresses comes first.
@@ -119,9 +117,7 @@ impl Cri {
 
     /// Uses connections that the caller made, once the runtime has answered `Version`.
     pub async fn over(runtime: Channel, images: Channel, timeout: Duration) -> Result<Self, CriError> {
-        let mut runtime = RuntimeServiceClient::new(runtime).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let images = ImageServiceClient::new(images).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let answer = within(CONNECT_TIMEOUT, runtime.version(pb::VersionRequest { version: "v1".into() })).await?;
+        let answer = within(CONNECT_TIMEOUT, ask(&runtime, pb::VersionRequest { version: "v1".into() })).await?;
         let version = RuntimeVersion { name: answer.runtime_name, version: answer.runtime_version };
         Ok(Self { runtime, images, timeout, version, prefers_v6: false, meters: Arc::default() })
     }
@@ -144,19 +140,19 @@ impl Cri {
     }
 
     pub async fn status(&self) -> Result<pb::StatusResponse, CriError> {
-        self.call("status", self.timeout, self.runtime.clone().status(pb::StatusRequest { verbose: false })).await
+        self.call("status", self.timeout, ask(&self.runtime, pb::StatusRequest { verbose: false })).await
     }
 
     /// The cgroup driver that the runtime uses, where it can tell: by RuntimeConfig (containerd 2, CRI-O 1.28), else by what containerd 1 says of its
     /// configuration.
     pub async fn cgroup_driver(&self) -> Result<Option<Driver>, CriError> {
-        match self.call("runtime_config", self.timeout, self.runtime.clone().runtime_config(pb::RuntimeConfigRequest {})).await {
+        match self.call("runtime_config", self.timeout, ask(&self.runtime, pb::RuntimeConfigRequest {})).await {
             Ok(answer) => Ok(answer.linux.map(|linux| match linux.cgroup_driver() {
                 pb::CgroupDriver::Systemd => Driver::Systemd,
                 pb::CgroupDriver::Cgroupfs => Driver::Cgroupfs,
             })),
             Err(error) if error.code() == Some(tonic::Code::Unimplemented) => {
-                let status = self.call("status", self.timeout, self.runtime.clone().status(pb::StatusRequest { verbose: true })).await?;
+                let status = self.call("status", self.timeout, ask(&self.runtime, pb::StatusRequest { verbose: true })).await?;
                 Ok(status.info.get("config").and_then(|config| driver_of(config)))
             }
             Err(error) => Err(error),
@@ -166,30 +162,30 @@ impl Cri {
     pub async fn update_pod_cidr(&self, pod_cidr: &str) -> Result<(), CriError> {
         let network_config = Some(pb::NetworkConfig { pod_cidr: pod_cidr.to_owned() });
         let message = pb::UpdateRuntimeConfigRequest { runtime_config: Some(pb::RuntimeConfig { network_config }) };
-        self.call("update_runtime_config", self.timeout, self.runtime.clone().update_runtime_config(message)).await?;
+        self.call("update_runtime_config", self.timeout, ask(&self.runtime, message)).await?;
         Ok(())
     }
 
     pub async fn run_sandbox(&self, config: pb::PodSandboxConfig, runtime_handler: String) -> Result<String, CriError> {
         // Pulling the pause image and a slow network plugin are within it: upstream doubles the timeout here.
         let message = pb::RunPodSandboxRequest { config: Some(config), runtime_handler };
-        Ok(self.call("run_podsandbox", self.timeout * 2, self.runtime.clone().run_pod_sandbox(message)).await?.pod_sandbox_id)
+        Ok(self.call("run_podsandbox", self.timeout * 2, ask(&self.runtime, message)).await?.pod_sandbox_id)
     }
 
     pub async fn stop_sandbox(&self, id: &str) -> Result<(), CriError> {
         let message = pb::StopPodSandboxRequest { pod_sandbox_id: id.to_owned() };
-        gone_is_done(self.call("stop_podsandbox", self.timeout, self.runtime.clone().stop_pod_sandbox(message)).await)
+        gone_is_done(self.call("stop_podsandbox", self.timeout, ask(&self.runtime, message)).await)
     }
 
     pub async fn remove_sandbox(&self, id: &str) -> Result<(), CriError> {
         let message = pb::RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() };
-        gone_is_done(self.call("remove_podsandbox", self.timeout, self.runtime.clone().remove_pod_sandbox(message)).await)
+        gone_is_done(self.call("remove_podsandbox", self.timeout, ask(&self.runtime, message)).await)
     }
 
     /// `None` when the sandbox does not exist.
     pub async fn sandbox(&self, id: &str) -> Result<Option<SandboxRecord>, CriError> {
         let message = pb::PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
-        match self.call("podsandbox_status", self.timeout, self.runtime.clone().pod_sandbox_status(message)).await {
+        match self.call("podsandbox_status", self.timeout, ask(&self.runtime, message)).await {
             Ok(answer) => Ok(answer.status.map(|status| SandboxRecord::from_status(status, self.prefers_v6))),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -197,17 +193,11 @@ impl Cri {
     }
 
     pub async fn list_sandboxes(&self, filter: Option<pb::PodSandboxFilter>) -> Result<Vec<pb::PodSandbox>, CriError> {
-        Ok(self
-            .call("list_podsandbox", self.timeout, self.runtime.clone().list_pod_sandbox(pb::ListPodSandboxRequest { filter }))
-            .await?
-            .items)
+        Ok(self.call("list_podsandbox", self.timeout, ask(&self.runtime, pb::ListPodSandboxRequest { filter })).await?.items)
     }
 
     pub async fn list_containers(&self, filter: Option<pb::ContainerFilter>) -> Result<Vec<pb::Container>, CriError> {
-        Ok(self
-            .call("list_containers", self.timeout, self.runtime.clone().list_containers(pb::ListContainersRequest { filter }))
-            .await?
-            .containers)
+        Ok(self.call("list_containers", self.timeout, ask(&self.runtime, pb::ListContainersRequest { filter })).await?.containers)
     }
 
     pub async fn create_container(
@@ -221,12 +211,12 @@ impl Cri {
             config: Some(config),
             sandbox_config: Some(sandbox_config),
         };
-        Ok(self.call("create_container", self.timeout, self.runtime.clone().create_container(message)).await?.container_id)
+        Ok(self.call("create_container", self.timeout, ask(&self.runtime, message)).await?.container_id)
     }
 
     pub async fn start_container(&self, id: &str) -> Result<(), CriError> {
         let message = pb::StartContainerRequest { container_id: id.to_owned() };
-        self.call("start_container", self.timeout, self.runtime.clone().start_container(message)).await?;
+        self.call("start_container", self.timeout, ask(&self.runtime, message)).await?;
         Ok(())
     }
 
@@ -234,18 +224,18 @@ impl Cri {
     pub async fn stop_container(&self, id: &str, grace_seconds: i64) -> Result<(), CriError> {
         let message = pb::StopContainerRequest { container_id: id.to_owned(), timeout: grace_seconds };
         let wait = self.timeout + Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
-        gone_is_done(self.call("stop_container", wait, self.runtime.clone().stop_container(message)).await)
+        gone_is_done(self.call("stop_container", wait, ask(&self.runtime, message)).await)
     }
 
     pub async fn remove_container(&self, id: &str) -> Result<(), CriError> {
         let message = pb::RemoveContainerRequest { container_id: id.to_owned() };
-        gone_is_done(self.call("remove_container", self.timeout, self.runtime.clone().remove_container(message)).await)
+        gone_is_done(self.call("remove_container", self.timeout, ask(&self.runtime, message)).await)
     }
 
     /// `None` when the container does not exist.
     pub async fn container_status(&self, id: &str) -> Result<Option<pb::ContainerStatus>, CriError> {
         let message = pb::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
-        match self.call("container_status", self.timeout, self.runtime.clone().container_status(message)).await {
+        match self.call("container_status", self.timeout, ask(&self.runtime, message)).await {
             Ok(answer) => Ok(answer.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -255,13 +245,13 @@ impl Cri {
     /// Changes what a running container may use; what is zero stays.
     pub async fn update_resources(&self, id: &str, resources: pb::LinuxContainerResources) -> Result<(), CriError> {
         let message = pb::UpdateContainerResourcesRequest { container_id: id.to_owned(), linux: Some(resources), ..Default::default() };
-        self.call("update_container", self.timeout, self.runtime.clone().update_container_resources(message)).await?;
+        self.call("update_container", self.timeout, ask(&self.runtime, message)).await?;
         Ok(())
     }
 
     pub async fn reopen_log(&self, id: &str) -> Result<(), CriError> {
         let message = pb::ReopenContainerLogRequest { container_id: id.to_owned() };
-        self.call("reopen_container_log", self.timeout, self.runtime.clone().reopen_container_log(message)).await?;
+        self.call("reopen_container_log", self.timeout, ask(&self.runtime, message)).await?;
         Ok(())
     }
 
@@ -271,44 +261,42 @@ impl Cri {
         let message = pb::ExecSyncRequest { container_id: id.to_owned(), cmd, timeout: seconds };
         if seconds == 0 {
             // No limit of its own: a hook ends with its container's grace period.
-            return self.call("exec_sync", Duration::MAX, self.runtime.clone().exec_sync(message)).await;
+            return self.call("exec_sync", Duration::MAX, ask(&self.runtime, message)).await;
         }
         // The runtime gets time to answer with its own timeout error.
-        self.call("exec_sync", timeout + Duration::from_secs(2), self.runtime.clone().exec_sync(message)).await
+        self.call("exec_sync", timeout + Duration::from_secs(2), ask(&self.runtime, message)).await
     }
 
     pub async fn exec_url(&self, request: pb::ExecRequest) -> Result<String, CriError> {
-        Ok(self.call("exec", self.timeout, self.runtime.clone().exec(request)).await?.url)
+        Ok(self.call("exec", self.timeout, ask(&self.runtime, request)).await?.url)
     }
 
     pub async fn attach_url(&self, request: pb::AttachRequest) -> Result<String, CriError> {
-        Ok(self.call("attach", self.timeout, self.runtime.clone().attach(request)).await?.url)
+        Ok(self.call("attach", self.timeout, ask(&self.runtime, request)).await?.url)
     }
 
     pub async fn port_forward_url(&self, request: pb::PortForwardRequest) -> Result<String, CriError> {
-        Ok(self.call("port_forward", self.timeout, self.runtime.clone().port_forward(request)).await?.url)
+        Ok(self.call("port_forward", self.timeout, ask(&self.runtime, request)).await?.url)
     }
 
     pub async fn container_stats(&self) -> Result<Vec<pb::ContainerStats>, CriError> {
         let request = pb::ListContainerStatsRequest { filter: None };
-        Ok(self.call("list_container_stats", self.timeout, self.runtime.clone().list_container_stats(request)).await?.stats)
+        Ok(self.call("list_container_stats", self.timeout, ask(&self.runtime, request)).await?.stats)
     }
 
     /// The stream of container events; fails with Unimplemented on runtimes without it (containerd 1.6).
     pub async fn events(&self) -> Result<tonic::Streaming<pb::ContainerEventResponse>, CriError> {
-        Ok(self.runtime.clone().get_container_events(pb::GetEventsRequest {}).await?.into_inner())
+        let mut client = RuntimeServiceClient::new(self.runtime.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        Ok(client.get_container_events(pb::GetEventsRequest {}).await?.into_inner())
     }
 
     pub async fn list_images(&self) -> Result<Vec<pb::Image>, CriError> {
-        Ok(self.call("list_images", self.timeout, self.images.clone().list_images(pb::ListImagesRequest { filter: None })).await?.images)
+        Ok(self.call("list_images", self.timeout, ask(&self.images, pb::ListImagesRequest { filter: None })).await?.images)
     }
 
     pub async fn image(&self, name: &str) -> Result<Option<pb::Image>, CriError> {
         let image = Some(pb::ImageSpec { image: name.to_owned(), ..Default::default() });
-        Ok(self
-            .call("image_status", self.timeout, self.images.clone().image_status(pb::ImageStatusRequest { image, verbose: false }))
-            .await?
-            .image)
+        Ok(self.call("image_status", self.timeout, ask(&self.images, pb::ImageStatusRequest { image, verbose: false })).await?.image)
     }
 
     /// Pulls without a time limit, as upstream (the runtime has its own progress timeout).
@@ -320,17 +308,17 @@ impl Cri {
     ) -> Result<String, CriError> {
         let image = Some(pb::ImageSpec { image: name.to_owned(), user_specified_image: name.to_owned(), ..Default::default() });
         let message = pb::PullImageRequest { image, auth, sandbox_config };
-        Ok(self.call("pull_image", Duration::MAX, self.images.clone().pull_image(message)).await?.image_ref)
+        Ok(self.call("pull_image", Duration::MAX, ask(&self.images, message)).await?.image_ref)
     }
 
     pub async fn remove_image(&self, id: &str) -> Result<(), CriError> {
         let image = Some(pb::ImageSpec { image: id.to_owned(), ..Default::default() });
-        gone_is_done(self.call("remove_image", self.timeout, self.images.clone().remove_image(pb::RemoveImageRequest { image })).await)
+        gone_is_done(self.call("remove_image", self.timeout, ask(&self.images, pb::RemoveImageRequest { image })).await)
     }
 
     /// The folders that images and containers' writable layers are in.
     pub async fn image_filesystems(&self) -> Result<ImagePlaces, CriError> {
-        let answer = self.call("image_fs_info", self.timeout, self.images.clone().image_fs_info(pb::ImageFsInfoRequest {})).await?;
+        let answer = self.call("image_fs_info", self.timeout, ask(&self.images, pb::ImageFsInfoRequest {})).await?;
         let paths =
             |list: Vec<pb::FilesystemUsage>| list.into_iter().filter_map(|usage| usage.fs_id).map(|id| id.mountpoint.into()).collect();
         Ok(ImagePlaces { images: paths(answer.image_filesystems), containers: paths(answer.container_filesystems) })

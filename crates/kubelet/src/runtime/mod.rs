@@ -1,5 +1,6 @@
 //! The container runtime behind CRI: calls, what it holds per pod, and the generator of pod lifecycle events.
 
+pub mod calls;
 pub mod cri;
 pub mod labels;
 pub mod model;

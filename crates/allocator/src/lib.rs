@@ -11,7 +11,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use libmimalloc_sys::{mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned};
 
-pub struct Allocator;
+struct Allocator;
+
+/// Here and not in the binary's crate, which is built for size.
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 /// How mimalloc aligns every block that is not smaller (MI_MAX_ALIGN_SIZE in its types.h).
 const ALIGNMENT: usize = 16;
