@@ -6,6 +6,7 @@ BINARY := target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))/oxikube
 UP_FLAGS ?=
 E2E_FLAGS ?=
 TEST_FLAGS ?=
+CLIPPY_FLAGS ?=
 RUNTIME_SUITES ?= trixie sid
 export PATH := $(PATH):/usr/sbin:/sbin
 
@@ -78,7 +79,7 @@ sim:
 lint:
 	@scripts/deps build
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --quiet -- -D warnings
+	cargo clippy --workspace --all-targets --quiet $(CLIPPY_FLAGS) -- -D warnings
 	cargo xtask facts --check
 	cargo xtask tidy
 	@if command -v cargo-deny >/dev/null; then cargo deny --log-level error check licenses bans sources; else echo "cargo-deny is not installed: licences not checked"; fi
