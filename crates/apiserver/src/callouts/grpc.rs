@@ -20,8 +20,7 @@ where
     let asked = async {
         let mut client = tonic::client::Grpc::new(channel.clone());
         client.ready().await.map_err(|error| error.to_string())?;
-        let codec = tonic_prost::ProstCodec::<Q, A>::default();
-        let answer = client.unary(tonic::Request::new(question), PathAndQuery::from_static(method), codec).await;
+        let answer = wire::unary(&mut client, tonic::Request::new(question), PathAndQuery::from_static(method)).await;
         answer.map(tonic::Response::into_inner).map_err(|error| format!("{:?}: {}", error.code(), error.message()))
     };
     tokio::time::timeout(limit, asked).await.map_err(|_| format!("there is no answer after {limit:?}"))?

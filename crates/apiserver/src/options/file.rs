@@ -25,7 +25,7 @@ pub fn of_kind<T: DeserializeOwned>(mut value: Value, kind: &str, versions: &[&s
     if found != kind || !versions.contains(&version.as_str()) {
         return Err(format!("it is {found:?} in version {version:?}, and {kind} in {} is needed", versions.join(" or ")));
     }
-    serde_json::from_value(value).map_err(|error| error.to_string())
+    yaml::exactly(&value).map_err(|error| error.to_string())
 }
 
 /// Both, with an error that names flag and file.

@@ -3,7 +3,7 @@
 use api::core::v1::{Container, ContainerPort, EphemeralContainer, PodSpec, Volume};
 use api::{FieldErrors, Path, names};
 
-use super::{each, each_int, env, mounts, one_of, probes, required_text, resources, restarts, security, shown};
+use super::{each, each_int, env, mounts, one_of, probes, required_text, resources, restarts, security};
 
 /// What the rules of a container need to know of its pod.
 pub struct Pod<'a> {
@@ -139,7 +139,7 @@ fn ephemeral_container(errors: &mut FieldErrors, path: &Path, container: &Epheme
     if !target.is_empty() && !known(target) {
         errors.not_found(&path.child("targetContainerName"), target);
     }
-    let fields = shown(container);
+    let fields = codec::Codec::encode_value(container);
     for (field, value) in fields.as_object().into_iter().flatten() {
         // Defaults leave empty resources behind.
         let is_empty = value.as_object().is_some_and(serde_json::Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);

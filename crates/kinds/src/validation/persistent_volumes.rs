@@ -20,7 +20,7 @@ fn source_of(spec: &PersistentVolumeSpec) -> Map<String, Value> {
         "volumeAttributesClassName",
         "volumeMode",
     ];
-    let Value::Object(mut fields) = shown(spec) else { return Map::new() };
+    let Value::Object(mut fields) = codec::Codec::encode_value(spec) else { return Map::new() };
     fields.retain(|key, _| !OTHERS.contains(&key.as_str()));
     fields
 }

@@ -6,7 +6,6 @@ use tokio::net::TcpStream;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
-use tonic_prost::ProstCodec;
 
 use super::worker::Outcome;
 
@@ -63,8 +62,7 @@ async fn ask(host: &str, port: i32, service: &str) -> Result<i32, String> {
     grpc.ready().await.map_err(|error| error.to_string())?;
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
     let request = tonic::Request::new(CheckRequest { service: service.to_owned() });
-    let codec: ProstCodec<CheckRequest, CheckResponse> = ProstCodec::default();
-    match grpc.unary(request, path, codec).await {
+    match wire::unary::<_, CheckResponse>(&mut grpc, request, path).await {
         Ok(answer) => Ok(answer.into_inner().status),
         Err(status) if status.code() == tonic::Code::Unimplemented => {
             Err(format!("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {}", status.message()))

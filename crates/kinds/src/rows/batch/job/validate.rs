@@ -178,7 +178,7 @@ pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
         scheduling_directives(&mut template, &before.template);
     }
     if template != before.template {
-        errors.invalid(&path.child("template"), &shown(&spec.template), crate::validation::IMMUTABLE);
+        errors.invalid(&path.child("template"), &codec::Codec::encode_value(&spec.template), crate::validation::IMMUTABLE);
     }
     immutable(errors, &path.child("completionMode"), &spec.completion_mode, &before.completion_mode);
     immutable(errors, &path.child("podFailurePolicy"), &spec.pod_failure_policy, &before.pod_failure_policy);
