@@ -384,6 +384,10 @@ fn flushed_rules_come_back_and_so_do_the_clients() {
             // This one too, unless what is tracked still leads it.
             drop(asker.ask());
             assert!(lab.writer.is_disturbed(&lab.net).unwrap(), "{flush:?}");
+            // A refusal comes so quickly that the rules could be back before the other thread has begun.
+            while with_patience == meanwhile && !patient.is_finished() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
             lab.writer.write(&lab.net, &snapshot(&services), &settings(), None).unwrap();
             assert_eq!(patient.join().unwrap(), with_patience, "{flush:?}");
         });
