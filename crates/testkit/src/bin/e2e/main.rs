@@ -1,7 +1,7 @@
 //! The end-to-end tests: real kubectl and containerd against the real binary. `e2e --binary target/release/oxikube [--retries N] [--containerd FOLDER] [--older PROGRAM] [--upstream FOLDER] [FILTER]`.
 //! With upstream's programs only those run that mix them with ours. With another version only the long tests run that move clusters from one to another; with the folder of another containerd only those that depend on the container
 //! runtime. Three lanes run beside one another, since tests wait more than they work: those that share a cluster, those that make hosts of their own, and those of a
-//! cluster that is left alone.
+//! cluster that is left alone, then more that share one.
 
 mod autoscaling;
 mod basics;
@@ -104,16 +104,8 @@ fn tests() -> Vec<Test> {
         rollouts::TESTS,
         statefulsets::TESTS,
         lifecycle::TESTS,
-        jobs::TESTS,
         autoscaling::TESTS,
-        crds::TESTS,
-        policies::TESTS,
-        operator::TESTS,
-        tenants::TESTS,
-        volumes::TESTS,
-        drivers::TESTS,
         images::TESTS,
-        resize::TESTS,
         scheduling::TESTS,
         hollow::TESTS,
         recovery::TESTS,
@@ -122,6 +114,11 @@ fn tests() -> Vec<Test> {
         basics::LAST,
     ]
     .concat()
+}
+
+/// Those that need nothing of the others. They have a cluster of their own, in the lane that is free first.
+fn apart() -> Vec<Test> {
+    [jobs::TESTS, crds::TESTS, policies::TESTS, operator::TESTS, tenants::TESTS, volumes::TESTS, drivers::TESTS, resize::TESTS].concat()
 }
 
 fn main() -> ExitCode {
@@ -176,16 +173,19 @@ fn run() -> Result<bool> {
         name.contains(&filter) && is_of_this_run(name) && (!other_runtime || ON_OTHER_RUNTIMES.iter().any(|part| name.starts_with(part)))
     };
     let chosen = |tests: Vec<Test>| tests.into_iter().filter(|(name, _)| wanted(name)).collect::<Vec<Test>>();
-    let (shared, quiet) = (chosen(tests()), chosen(node::QUIET.to_vec()));
+    let (shared, quiet, apart) = (chosen(tests()), chosen(node::QUIET.to_vec()), chosen(apart()));
     let hosts: Vec<&HostTest> = HOST_TESTS.iter().filter(|(name, _)| wanted(name)).collect();
-    if shared.is_empty() && quiet.is_empty() && hosts.is_empty() {
+    if shared.is_empty() && quiet.is_empty() && apart.is_empty() && hosts.is_empty() {
         bail!("no test has {filter:?} in its name");
     }
     let tally = Tally { retries, ..Tally::default() };
     std::thread::scope(|scope| {
         let lanes = [
             scope.spawn(|| on_cluster(&tally, &shared, || Cluster::up(&binary, "e2e", 0, &["--ingress"]))),
-            scope.spawn(|| on_cluster(&tally, &quiet, || Cluster::up(&binary, "quiet", QUIET_SLOT, &[]))),
+            scope.spawn(|| {
+                on_cluster(&tally, &quiet, || Cluster::up(&binary, "quiet", QUIET_SLOT, &[]))?;
+                on_cluster(&tally, &apart, || Cluster::up(&binary, "apart", QUIET_SLOT, &[]))
+            }),
         ];
         for (name, test) in hosts {
             tally.run(name, || test(&binary));
