@@ -116,7 +116,7 @@ const STEPS: [Step; 6] = [
 /// `only`: one of the steps; empty: all.
 fn cluster(binary: &Path, only: &str) -> Result<()> {
     let size = std::fs::metadata(binary)?.len() as f64 / 1e6;
-    report("release binary", size, "MB", 75.0, false);
+    report("release binary", size, "MB", 45.0, false);
     let started = wait::now();
     let cluster = Cluster::up(binary, "bench", 1, &["--ingress"])?;
     let ready = started.elapsed();
