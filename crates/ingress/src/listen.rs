@@ -301,7 +301,13 @@ mod tests {
         let (http, https) = (listener().await, listener().await);
         let taken = http.local_addr().unwrap().port();
         let mut doors = Doors::open(LOCAL, &[], http, https, &state, &tasks).unwrap();
-        let port = listener().await.local_addr().unwrap().port();
+        // The next one is needed too, and may be that of somebody's connection.
+        let port = loop {
+            let port = listener().await.local_addr().unwrap().port();
+            if TcpListener::bind((LOCAL, port + 1)).await.is_ok() {
+                break port;
+            }
+        };
         let wanted = [(Traffic::Tcp, port), (Traffic::Udp, port), (Traffic::Tls, port + 1), (Traffic::Tcp, taken)];
         let refused = doors.set(&wanted.map(|(traffic, port)| (traffic.at(port), traffic)).into()).await;
         assert_eq!(refused.into_iter().collect::<Vec<_>>(), [(Traffic::Tcp.at(taken), format!("port {taken} is open for HTTP"))]);
