@@ -14,7 +14,7 @@ fn main() -> Result<(), Failure> {
     let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").ok_or("cargo sets OUT_DIR")?);
     std::fs::write(out.join("schema.rs"), schema(&files)?)?;
     tonic_prost_build::configure().bytes(".").build_transport(false).compile_fds(files)?;
-    // Clients make their calls with one piece of code. tonic has no setting for that; with other words there they would only be larger.
+    // Clients call through `wire::unary`, which is less code. tonic has no setting for that; should it write the call differently one day, its own stays.
     let path = out.join("etcdserverpb.rs");
     let code = std::fs::read_to_string(&path)?;
     std::fs::write(path, code.split("pub async fn ").map(by_wire).collect::<Vec<_>>().join("pub async fn "))?;

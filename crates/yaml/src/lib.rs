@@ -2,6 +2,7 @@
 //! Must not know any kind of file.
 
 mod repeated;
+mod spelling;
 mod typed;
 
 use serde::de::DeserializeOwned;
@@ -26,10 +27,12 @@ pub fn text(value: &Value) -> Result<String, String> {
 
 /// A file, `leniently`.
 pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    leniently(&with_words(text)?).map_err(|fault| fault.to_string())
+    leniently(&with_words(text).map_err(|error| error.to_string())?).map_err(|fault| fault.to_string())
 }
 
-/// `no` and `on` stay words: the type says whether they are more.
-fn with_words(text: &str) -> Result<Value, String> {
-    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { strict_booleans: true }).map_err(|error| error.to_string())
+/// `no` and `1.10` stay words: the type says whether they are more.
+fn with_words(text: &str) -> Result<Value, Error> {
+    let mut value = serde_saphyr::from_str_with_options(text, serde_saphyr::options! { strict_booleans: true })?;
+    spelling::keep(text, &mut value)?;
+    Ok(value)
 }

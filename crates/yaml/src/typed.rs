@@ -73,7 +73,7 @@ impl<'v> Reader<'v> {
     }
 
     fn number<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Fault> {
-        visit_number(self.word().and_then(|word| word.parse().ok()).as_ref().or(self.value.as_number()), self, visitor)
+        visit_number(self.word().and_then(crate::spelling::number).as_ref().or(self.value.as_number()), self, visitor)
     }
 
     fn mismatch(self, expected: &dyn serde::de::Expected) -> Fault {
@@ -262,6 +262,8 @@ mod tests {
             "name: no\nis_on: yes\ncount: -3\nshare: 5",
             "name: 17\nis_on: Off\ncount: '4'\nshare: 0.5",
             "name: true\nis_on: 'true'\ncount: ~",
+            "name: 1.10\nshare: 0.50\ncount: 0x10\ninner: {names: [007, 1e3, +5]}",
+            "parts: [&a {name: 1.10, count: 1}, {<<: *a, name: 2.20}, *a]",
             "name: 2.5\nparts:\ninner:",
             "inner: &a {names: [1, y, on]}\nparts: [{inner: *a}, {inner: {<<: *a}}]",
         ];

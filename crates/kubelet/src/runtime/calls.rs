@@ -1,4 +1,4 @@
-//! The methods of CRI that have one answer, known by their requests. The generated clients have all that a call takes once for each method.
+//! The methods of CRI that have one answer, known by their requests. The generated clients would repeat the code of a call for each method.
 
 use k8s_cri::v1 as pb;
 use prost::Message;
