@@ -6,6 +6,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::{c_int, c_long};
 use std::ptr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -69,6 +70,15 @@ static ASKED: AtomicU32 = AtomicU32::new(0);
 
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_option_set(option: c_int, value: c_long);
+}
+
+/// mi_option_purge_delay in mimalloc.h, and its default in milliseconds.
+const PURGE_DELAY: (c_int, c_long) = (15, 1000);
+
+/// Whether free memory is kept for ten times as long as usual: each piece that goes back to the system breaks a huge page.
+pub fn hold_on(is_held: bool) {
+    mi_option_set(PURGE_DELAY.0, PURGE_DELAY.1 * if is_held { 10 } else { 1 });
 }
 
 /// mimalloc sees what other threads have freed of a thread's pages only when that thread asks for more of the same size.
@@ -105,7 +115,14 @@ fn take(class: usize) -> Option<*mut u8> {
             return None;
         }
         // SAFETY: `keep` wrote an address there.
-        kept.first.set(unsafe { block.cast::<*mut u8>().read() });
+        let next = unsafe { block.cast::<*mut u8>().read() };
+        // Else that read waits for memory at each block that has been kept for long.
+        // SAFETY: every x86_64 has this instruction, and it takes any address.
+        #[cfg(target_arch = "x86_64")]
+        unsafe {
+            std::arch::x86_64::_mm_prefetch(next.cast(), std::arch::x86_64::_MM_HINT_T0);
+        }
+        kept.first.set(next);
         kept.room.set(kept.room.get() + 1);
         Some(block)
     })
@@ -194,6 +211,14 @@ mod tests {
             assert_eq!(class_of(size, 8), SIZES.iter().position(|whole| *whole >= size), "{size}");
         }
         assert_eq!((class_of(LARGEST + 1, 8), class_of(64, 32)), (None, None));
+    }
+
+    #[test]
+    fn the_option_has_this_number() {
+        unsafe extern "C" {
+            safe fn mi_option_get(option: c_int) -> c_long;
+        }
+        assert_eq!(mi_option_get(PURGE_DELAY.0), PURGE_DELAY.1);
     }
 
     /// This program's memory is this allocator's.

@@ -8,8 +8,8 @@ use rustix::time::{ClockId, clock_gettime};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Processor time between two looks.
 const BUSY: Duration = Duration::from_millis(500);
-const LARGE_BYTES: u64 = 96 << 20;
-/// At one of so many looks a large process that is not busy gives back what it does not use.
+const LARGE_BYTES: u64 = 64 << 20;
+/// When its work ends, and then at one of so many looks, a large process gives back what it does not use.
 const GIVE_BACK_EVERY: u32 = 10;
 
 /// Best effort: either way all works.
@@ -27,8 +27,9 @@ pub async fn follow_load() {
         let is_wanted = now.saturating_sub(before) >= BUSY && is_large();
         if is_wanted != is_allowed {
             allow(is_wanted);
+            allocator::hold_on(is_wanted);
         }
-        if !is_wanted && look == 0 && is_large() {
+        if !is_wanted && (is_allowed || look == 0) && is_large() {
             allocator::ask_to_give_back();
         }
         (before, is_allowed) = (now, is_wanted);
