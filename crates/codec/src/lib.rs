@@ -1,6 +1,7 @@
 //! The JSON of every Kubernetes type. One piece of code reads and writes them all, over their parts: what serde makes is made for each type again, and in
 //! every crate that names a format. Must not know what the types mean.
 
+mod brackets;
 mod part;
 mod quick;
 mod read;

@@ -3,6 +3,8 @@
 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::jiff::civil::DateTime;
+use k8s_openapi::jiff::tz::Offset;
 use serde::de::DeserializeSeed;
 
 use crate::part::{Fields, List, Map, Slot};
@@ -32,14 +34,14 @@ impl Manner {
         matches!(self, Self::Lenient)
     }
 
-    /// The same, but for the field at the end of a path of names.
+    /// The same, but for the field at the end of a path of names, in what a server has sent or stored.
     pub fn fill_without(self, slot: Slot<'_>, skipped: Skipped, from: &mut Cursor<'_>) -> Option<()> {
         match slot {
             Slot::Fields(own) => self.fields(own, skipped, from)?,
             Slot::List(own) => self.list(own, from)?,
             Slot::Map(own) => self.map(own, from)?,
             Slot::Text(own) => *own = from.text()?.into_owned(),
-            Slot::Bool(own) => *own = from.literal()?.parse().ok()?,
+            Slot::Bool(own) => *own = from.jump()?.parse().ok()?,
             Slot::I32(own) => *own = whole(from)?.try_into().ok()?,
             Slot::I64(own) => *own = whole(from)?,
             Slot::Time(own) => own.0 = time(from)?,
@@ -77,7 +79,7 @@ impl Manner {
             is_new(at)?;
             next = at + 1;
             let below = match skipped {
-                [last] if *last == name => return from.skip(),
+                [last] if *last == name => return from.jump().map(drop),
                 [first, rest @ ..] if *first == name => rest,
                 _ => &[],
             };
@@ -114,10 +116,20 @@ impl Manner {
 
 fn whole(from: &mut Cursor<'_>) -> Option<i64> {
     // To serde minus zero is a fraction.
-    from.literal().filter(|text| *text != "-0")?.parse().ok()
+    from.jump().filter(|text| *text != "-0")?.parse().ok()
 }
 
 /// Go takes nothing but a T between day and time.
 fn time(from: &mut Cursor<'_>) -> Option<Timestamp> {
-    from.text().filter(|text| text.as_bytes().get(10) == Some(&b'T'))?.parse().ok()
+    let text = from.text().filter(|text| text.as_bytes().get(10) == Some(&b'T'))?;
+    whole_seconds(text.as_bytes()).or_else(|| text.parse().ok())
+}
+
+/// `2026-01-02T03:04:05Z`, as servers write nearly all times.
+fn whole_seconds(text: &[u8]) -> Option<Timestamp> {
+    let [_, _, _, _, b'-', _, _, b'-', _, _, b'T', _, _, b':', _, _, b':', _, _, b'Z'] = text else { return None };
+    let digit = |at: usize| Some(text[at].wrapping_sub(b'0')).filter(|digit| *digit < 10);
+    let two = |at: usize| Some((digit(at)? * 10 + digit(at + 1)?).cast_signed());
+    let year = i16::from(two(0)?) * 100 + i16::from(two(2)?);
+    Offset::UTC.to_timestamp(DateTime::new(year, two(5)?, two(8)?, two(11)?, two(14)?, two(17)?, 0).ok()?).ok()
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 /// As deep as serde_json reads.
 const MAX_DEPTH: u8 = 127;
 
-/// A place in a text, before a value or behind one. Whatever it passes is well-formed.
+/// A place in a text, before a value or behind one. Whatever it passes is well-formed, unless it is told to jump.
 #[derive(Clone)]
 pub struct Cursor<'j> {
     text: &'j str,
@@ -52,16 +52,17 @@ impl<'j> Cursor<'j> {
         is_next
     }
 
-    fn word(&mut self, word: &str) -> bool {
-        let is_next = self.text.as_bytes()[self.at..].starts_with(word.as_bytes());
-        self.at += if is_next { word.len() } else { 0 };
+    #[inline(always)]
+    fn word<const N: usize>(&mut self, word: &[u8; N]) -> bool {
+        let is_next = self.text.as_bytes()[self.at..].first_chunk() == Some(word);
+        self.at += if is_next { N } else { 0 };
         is_next
     }
 
     /// Passes a null, if that is next.
     #[inline]
     pub fn null(&mut self) -> bool {
-        self.peek() == Some(b'n') && self.word("null")
+        self.peek() == Some(b'n') && self.word(b"null")
     }
 
     /// Nothing may follow.
@@ -149,6 +150,20 @@ impl<'j> Cursor<'j> {
         self.pass().or_else(|| self.skip_deep(at, depth))
     }
 
+    /// Passes a value that a server has checked before, and gives its text. Within an object or a list it only counts brackets, several times as fast.
+    pub fn jump(&mut self) -> Option<&'j str> {
+        let (first, start) = (self.peek()?, self.at);
+        match first {
+            b'{' | b'[' => self.at += crate::brackets::length(&self.text.as_bytes()[start..])?,
+            b'"' => {
+                self.at += 1;
+                self.rest_of_text()?;
+            }
+            _ => self.at = self.clone().after_word()?,
+        }
+        Some(&self.text[start..self.at])
+    }
+
     #[cold]
     fn skip_deep(&mut self, at: usize, depth: u8) -> Option<()> {
         let mut values = serde_json::Deserializer::from_str(&self.text[at..]).into_iter::<IgnoredAny>();
@@ -200,22 +215,22 @@ impl<'j> Cursor<'j> {
     }
 
     fn after_word(mut self) -> Option<usize> {
-        if !(self.word("true") || self.word("false") || self.word("null")) {
+        if !(self.word(b"true") || self.word(b"false") || self.word(b"null")) {
             self.pass_number()?;
         }
         Some(self.at)
     }
 
     fn pass_number(&mut self) -> Option<()> {
-        self.word("-");
-        if !self.word("0") {
+        self.word(b"-");
+        if !self.word(b"0") {
             self.digits()?;
         }
-        if self.word(".") {
+        if self.word(b".") {
             self.digits()?;
         }
-        if self.word("e") || self.word("E") {
-            _ = self.word("+") || self.word("-");
+        if self.word(b"e") || self.word(b"E") {
+            _ = self.word(b"+") || self.word(b"-");
             self.digits()?;
         }
         Some(())

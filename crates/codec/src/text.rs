@@ -127,11 +127,15 @@ pub(crate) fn has_four_digits(time: Timestamp) -> bool {
 /// `2026-01-02T03:04:05Z`, or with six digits behind the seconds. Not for years before the first.
 pub fn write_time(out: &mut String, time: Timestamp, has_micros: bool) {
     let time = Offset::UTC.to_datetime(time);
-    digits(out, time.year().unsigned_abs().into(), 4);
-    for (before, number) in [('-', time.month()), ('-', time.day()), ('T', time.hour()), (':', time.minute()), (':', time.second())] {
-        out.push(before);
-        digits(out, number.unsigned_abs().into(), 2);
+    let (year, mut text) = (time.year().unsigned_abs(), *b"0000-00-00T00:00:00");
+    let century = [(0, (year / 100) as i8), (2, (year % 100) as i8)];
+    for (at, number) in
+        century.into_iter().chain([(5, time.month()), (8, time.day()), (11, time.hour()), (14, time.minute()), (17, time.second())])
+    {
+        text[at] += number.unsigned_abs() / 10;
+        text[at + 1] += number.unsigned_abs() % 10;
     }
+    out.push_str(std::str::from_utf8(&text).expect("digits are ASCII"));
     if has_micros {
         out.push('.');
         digits(out, u64::from(time.subsec_nanosecond().unsigned_abs()) / 1000, 6);
