@@ -12,6 +12,7 @@ use crate::no_fit::{NoFit, availability};
 use crate::plugins::topology_placement;
 use crate::profile::Profile;
 use crate::state::{Cache, NodeInfo, PodInfo};
+use crate::worth::Worth;
 
 /// Below this many nodes every node is looked at; above, a share of them (schedule_one.go, numFeasibleNodesToFind).
 const MIN_FEASIBLE_NODES: usize = 100;
@@ -178,22 +179,27 @@ impl<'a> Attempt<'a> {
         let scores = !self.profile.stages.score.is_empty();
         let enough = if scores { enough(order.len(), self.profile.percentage_of_nodes_to_score) } else { 1 };
         let (mut found, mut block, mut looked) = (Vec::new(), Vec::new(), 0);
+        let mut passes = (self.only.is_none() && self.is_local()).then(|| self.cluster.take_passes(self.pod));
         while looked < order.len() && found.len() < enough {
             let missing = enough - found.len();
-            let first = *self.start + looked;
-            let at = |index: usize| order[(first + index) % order.len()];
+            let (behind, ahead) = order.split_at((*self.start + looked) % order.len());
+            let next = || ahead.iter().chain(behind);
             let mut size = missing.max(BLOCK).min(order.len() - looked);
             block.clear();
-            block.extend((0..size).map(at));
-            self.narrow(&mut block);
+            block.extend(next().take(size));
+            match &mut passes {
+                Some(passes) => self.narrow_unknown(&mut block, passes),
+                None => self.narrow(&mut block),
+            }
             if block.len() > missing {
                 block.truncate(missing);
                 // Those behind the last one that is taken have their turn next time.
-                size = (0..size).find(|index| Some(&at(*index)) == block.last()).map_or(size, |index| index + 1);
+                size = next().position(|place| Some(place) == block.last()).map_or(size, |index| index + 1);
             }
             found.append(&mut block);
             looked += size;
         }
+        passes.into_iter().for_each(|passes| self.cluster.passes.put(passes));
         *self.start = (*self.start + looked) % self.cluster.order().len().max(1);
         self.is_whole = self.only.is_none() && looked == order.len();
         found
@@ -249,6 +255,19 @@ impl<'a> Attempt<'a> {
 
     fn existing(&self, name: &str) -> Option<u32> {
         self.cluster.node(name).filter(|node| node.node.is_some()).map(|node| node.place)
+    }
+
+    /// As `narrow`, but a node that has passed for such a pod is not looked at until it changes.
+    fn narrow_unknown(&mut self, nodes: &mut Vec<u32>, passes: &mut Worth) {
+        let mut unknown: Vec<u32> = nodes.iter().copied().filter(|place| passes.of(*place).is_none()).collect();
+        let asked = unknown.len();
+        self.narrow(&mut unknown);
+        unknown.iter().for_each(|place| passes.set(*place, 0));
+        if unknown.len() < asked {
+            nodes.retain(|place| passes.of(*place).is_some());
+        }
+        // Where room is kept, it matters for whom.
+        unknown.into_iter().filter(|place| self.cluster.at(*place).is_promised).for_each(|place| passes.forget(place));
     }
 
     fn narrow(&mut self, nodes: &mut Vec<u32>) {
@@ -433,18 +452,10 @@ impl<'a> Attempt<'a> {
             return nodes[0];
         }
         let totals = self.scores(nodes, extra);
-        let (mut best, mut equals) = (0, 1);
-        for at in 1..totals.len() {
-            if totals[at] > totals[best] {
-                (best, equals) = (at, 1);
-            } else if totals[at] == totals[best] {
-                equals += 1;
-                if (self.random)().is_multiple_of(equals) {
-                    best = at;
-                }
-            }
-        }
-        nodes[best]
+        let most = totals.iter().max();
+        let equals = || nodes.iter().zip(&totals).filter(|(_, total)| Some(*total) == most);
+        let chosen = (self.random)() % equals().count() as u64;
+        equals().nth(chosen as usize).map_or(nodes[0], |(place, _)| *place)
     }
 
     /// Reserve.

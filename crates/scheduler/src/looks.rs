@@ -62,9 +62,11 @@ impl Looks {
     }
 }
 
-fn asks_the_same(one: &PodInfo, other: &PodInfo) -> bool {
+pub fn asks_the_same(one: &PodInfo, other: &PodInfo) -> bool {
     // All that filters read which look at the single node, and whose pod it is. Whole specs differ even between twins: in the name of the token's volume.
-    let spec = |pod: &PodInfo| pod.pod.spec.as_ref().map(|spec| (spec.scheduler_name.clone(), spec.preemption_policy.clone()));
+    fn spec(pod: &PodInfo) -> impl PartialEq {
+        pod.pod.spec.as_ref().map(|spec| (&spec.scheduler_name, &spec.preemption_policy))
+    }
     one.requests == other.requests
         && one.priority == other.priority
         && one.ports == other.ports

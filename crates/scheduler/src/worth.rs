@@ -1,5 +1,5 @@
 //! What a node is worth by its resources alone is the same for all pods that ask for as much, until something changes there: it is worked out once for all
-//! of them.
+//! of them. So is whether it passes the filters that look at nothing but the node.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ const KEPT: usize = 8;
 /// No plugin gives such a score.
 const UNKNOWN: i64 = i64::MIN;
 
-/// The sum of the scores that `Plugin::scores_resources` speaks of, for one sort of pods.
+/// For one sort of pods a number for each node, such as the sum of the scores that `Plugin::scores_resources` speaks of.
 pub struct Worth {
     /// The first of them.
     pod: Arc<PodInfo>,
@@ -30,10 +30,13 @@ impl Worth {
         self.scores[place as usize] = score;
     }
 
-    fn is_for(&self, pod: &PodInfo) -> bool {
-        let same = self.pod.requests == pod.requests && self.pod.scored_requests == pod.scored_requests;
-        same && self.pod.scheduler() == pod.scheduler()
+    pub fn forget(&mut self, place: u32) {
+        self.set(place, UNKNOWN);
     }
+}
+
+pub fn requests_the_same(one: &PodInfo, other: &PodInfo) -> bool {
+    one.requests == other.requests && one.scored_requests == other.scored_requests && one.scheduler() == other.scheduler()
 }
 
 /// The one that was used last is last.
@@ -42,15 +45,15 @@ pub struct Worths(Vec<Worth>);
 
 impl Worths {
     /// Without what is out of date. It is the caller's then, who puts it back.
-    pub fn take(&mut self, pod: &Arc<PodInfo>, journal: &Journal, places: usize) -> Worth {
-        let mut worth = match self.0.iter().position(|worth| worth.is_for(pod)) {
+    pub fn take(&mut self, pod: &Arc<PodInfo>, are_alike: fn(&PodInfo, &PodInfo) -> bool, journal: &Journal, places: usize) -> Worth {
+        let mut worth = match self.0.iter().rposition(|worth| are_alike(&worth.pod, pod)) {
             Some(at) => self.0.remove(at),
             None => Worth { pod: pod.clone(), then: journal.now(), scores: Vec::new() },
         };
         match journal.since(worth.then) {
             Some(changed) => {
                 worth.scores.resize(places, UNKNOWN);
-                changed.into_iter().for_each(|place| worth.set(place, UNKNOWN));
+                changed.into_iter().for_each(|place| worth.forget(place));
             }
             None => worth.scores = vec![UNKNOWN; places],
         }
@@ -79,15 +82,15 @@ mod tests {
             Arc::new(PodInfo::new(Arc::new(codec::Codec::decode(text.as_bytes()).unwrap())))
         };
         let (mut worths, mut journal) = (Worths::default(), Journal::default());
-        let mut worth = worths.take(&pod("a", "1"), &journal, 2);
+        let mut worth = worths.take(&pod("a", "1"), requests_the_same, &journal, 2);
         assert_eq!((worth.of(0), worth.of(1)), (None, None));
         (0..2).for_each(|place| worth.set(place, 7));
         worths.put(worth);
         journal.note(1);
-        let other = worths.take(&pod("b", "2"), &journal, 3);
+        let other = worths.take(&pod("b", "2"), requests_the_same, &journal, 3);
         assert_eq!(other.of(0), None);
         worths.put(other);
-        let again = worths.take(&pod("c", "1"), &journal, 3);
+        let again = worths.take(&pod("c", "1"), requests_the_same, &journal, 3);
         assert_eq!((again.of(0), again.of(1), again.of(2)), (Some(7), None, None));
     }
 }

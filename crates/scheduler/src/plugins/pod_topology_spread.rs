@@ -3,11 +3,13 @@
 mod score;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use api::core::v1::TopologySpreadConstraint;
 
 use super::taint_toleration::bears;
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreFilter, Refusal};
+use crate::state::selection::Selection;
 use crate::state::spread::Spread;
 use crate::state::topology::TopologyId;
 use crate::state::{Cache, NodeInfo, PodInfo};
@@ -44,7 +46,8 @@ impl PodTopologySpread {
             return Vec::new();
         }
         let Some(selector) = cluster.owners.selector_for(pod) else { return Vec::new() };
-        defaults.map(|raw| Spread::new(&pod.key.namespace, raw, Some(&selector))).collect()
+        let selection = Arc::new(Selection::living(&pod.key.namespace, Some(&selector)));
+        defaults.map(|raw| Spread::new(raw, selection.clone())).collect()
     }
 }
 

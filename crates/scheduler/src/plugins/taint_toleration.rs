@@ -90,7 +90,7 @@ impl Plugin for TaintToleration {
     }
 
     fn score(&self, pod: &PodInfo, nodes: &[u32], cluster: &mut Cache, scores: &mut [i64]) -> bool {
-        if !nodes.iter().any(|place| cluster.at(*place).is_disliked) {
+        if !cluster.has_disliked() {
             scores.fill(MAX_NODE_SCORE);
             return true;
         }

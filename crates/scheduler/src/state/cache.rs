@@ -19,10 +19,11 @@ use super::order::Order;
 use super::owners::Owners;
 use super::pod::{self, PodInfo};
 use super::selection::{Namespaces, Selection};
+use super::tally::{Tallies, Tally};
 use super::topology::{Topologies, Topology, TopologyId};
 use super::volumes::Volumes;
-use crate::looks::Looks;
-use crate::worth::{Worth, Worths};
+use crate::looks::{Looks, asks_the_same};
+use crate::worth::{Worth, Worths, requests_the_same};
 
 /// Topology keys that are followed without being needed.
 const MAX_TOPOLOGIES: usize = 256;
@@ -47,6 +48,11 @@ pub struct Cache {
     /// What was found out for pods that fit nowhere.
     pub looks: Looks,
     pub worths: Worths,
+    /// Nodes that filters have let through are worth something here.
+    pub passes: Worths,
+    pub tallies: Tallies,
+    /// How many nodes have taints that pods would rather avoid.
+    disliked: usize,
     pub volumes: Volumes,
     pub devices: Devices,
     pub owners: Owners,
@@ -95,6 +101,7 @@ impl Cache {
         if self.topologies.count() > MAX_TOPOLOGIES && self.nominations.is_empty() {
             let counts = &self.counts;
             self.topologies.retain(|key| counts.carries(key));
+            self.tallies = Tallies::default();
         }
     }
 
@@ -141,7 +148,9 @@ impl Cache {
         let place = self.entry(node.metadata.name.as_deref().unwrap_or_default()) as usize;
         let known = &mut self.nodes[place];
         let moved = known.node.as_ref().is_none_or(|old| old.metadata.labels != node.metadata.labels);
+        self.disliked -= usize::from(known.is_disliked);
         known.set_node(node.clone(), &mut self.images);
+        self.disliked += usize::from(known.is_disliked);
         self.journal.note(place as u32);
         if moved {
             self.topologies.node_changed(known);
@@ -153,6 +162,7 @@ impl Cache {
     pub fn remove_node(&mut self, name: &str) {
         let Some(place) = self.by_name.get(name).copied() else { return };
         let node = &mut self.nodes[place as usize];
+        self.disliked -= usize::from(std::mem::take(&mut node.is_disliked));
         node.unset_node(&mut self.images);
         self.journal.note(place);
         self.topologies.node_changed(node);
@@ -277,7 +287,23 @@ impl Cache {
 
     /// What nodes are worth for such a pod, as far as it is known; to be put back into `worths`.
     pub fn take_worth(&mut self, pod: &Arc<PodInfo>) -> Worth {
-        self.worths.take(pod, &self.journal, self.nodes.len())
+        self.worths.take(pod, requests_the_same, &self.journal, self.nodes.len())
+    }
+
+    /// The nodes that such a pod is known to fit, by filters that look at the single node; to be put back into `passes`.
+    pub fn take_passes(&mut self, pod: &Arc<PodInfo>) -> Worth {
+        self.passes.take(pod, asks_the_same, &self.journal, self.nodes.len())
+    }
+
+    /// For a selection that names no labels of namespaces; to be put back into `tallies`.
+    pub fn take_tally(&mut self, selection: &Arc<Selection>, topology: TopologyId) -> Tally {
+        let (count, mut tally) = (self.follow_count(selection), self.tallies.take(selection.key(), topology));
+        tally.refresh(self.count(count), self.topology(topology), &self.journal, self.nodes.len());
+        tally
+    }
+
+    pub fn has_disliked(&self) -> bool {
+        self.disliked > 0
     }
 }
 

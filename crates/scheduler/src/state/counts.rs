@@ -20,6 +20,10 @@ impl PerNode {
         self.0.iter().map(|(node, count)| (*node, i64::from(*count)))
     }
 
+    pub fn on(&self, node: u32) -> i64 {
+        self.0.binary_search_by_key(&node, |(known, _)| *known).map_or(0, |at| self.0[at].1.into())
+    }
+
     fn add(&mut self, node: u32) {
         match self.0.binary_search_by_key(&node, |(known, _)| *known) {
             Ok(at) => self.0[at].1 += 1,

@@ -18,6 +18,7 @@ pub mod queue;
 pub mod resources;
 pub mod selection;
 pub mod spread;
+pub mod tally;
 pub mod topology;
 pub mod volumes;
 

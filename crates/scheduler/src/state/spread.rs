@@ -23,8 +23,8 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// `selector` instead of the constraint's own, which the defaults of a configuration have not.
-    pub fn new(namespace: &str, raw: &TopologySpreadConstraint, selector: Option<&LabelSelector>) -> Self {
+    /// `selection` instead of the constraint's own selector, which the defaults of a configuration have not.
+    pub fn new(raw: &TopologySpreadConstraint, selection: Arc<Selection>) -> Self {
         Self {
             topology: raw.topology_key.clone(),
             max_skew: i64::from(raw.max_skew),
@@ -32,13 +32,13 @@ impl Spread {
             required: raw.when_unsatisfiable == "DoNotSchedule",
             honors_affinity: raw.node_affinity_policy.as_deref() != Some("Ignore"),
             honors_taints: raw.node_taints_policy.as_deref() == Some("Honor"),
-            selection: Arc::new(Selection::living(namespace, selector)),
+            selection,
         }
     }
 
     pub fn of_pod(namespace: &str, labels: Option<&std::collections::BTreeMap<String, String>>, spec: &PodSpec) -> Vec<Self> {
         let constraints = spec.topology_spread_constraints.iter().flatten();
-        constraints.map(|raw| Self::new(namespace, raw, with_label_keys(raw, labels).as_ref())).collect()
+        constraints.map(|raw| Self::new(raw, Arc::new(Selection::living(namespace, with_label_keys(raw, labels).as_ref())))).collect()
     }
 }
 
