@@ -200,7 +200,7 @@ impl Controller for DeploymentController {
             return Ok(Next::Done);
         };
         let sets = self.claim(key, &deployment, &selector).await?;
-        let with_pods = self.with_pods(&sets);
+        let with_pods = if model::is_rolling(&deployment) { HashSet::new() } else { self.with_pods(&sets) };
         let plan = plan::plan(&Snapshot { deployment: deployment.clone(), sets, with_pods }, base::clock::now());
         self.apply(key, &deployment, plan).await
     }

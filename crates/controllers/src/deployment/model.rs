@@ -86,6 +86,10 @@ pub struct Model {
     pub new: Option<usize>,
 }
 
+pub fn is_rolling(deployment: &Deployment) -> bool {
+    deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref()) != Some("Recreate")
+}
+
 impl Model {
     pub fn new(deployment: Arc<Deployment>, mut sets: Vec<Arc<ReplicaSet>>) -> Self {
         sets.order_by(|left, right| order(&left.metadata).cmp(&order(&right.metadata)));
@@ -110,7 +114,7 @@ impl Model {
     }
 
     pub fn is_rolling(&self) -> bool {
-        self.spec().strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate")
+        is_rolling(&self.deployment)
     }
 
     /// Pods above the wanted number, and below it, that a rolling update may have (`ResolveFenceposts`).

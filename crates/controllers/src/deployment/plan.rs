@@ -16,7 +16,7 @@ pub struct Snapshot {
     pub deployment: Arc<Deployment>,
     /// The ReplicaSets that it controls.
     pub sets: Vec<Arc<ReplicaSet>>,
-    /// The uids of those that have pods which are neither finished nor gone.
+    /// The uids of those that have pods which are neither finished nor gone. A rolling update does not ask.
     pub with_pods: HashSet<String>,
 }
 

@@ -2,6 +2,7 @@
 
 mod elder;
 mod plan;
+mod standing;
 #[cfg(test)]
 mod tests;
 
@@ -12,11 +13,14 @@ use api::core::v1::{Pod, PodTemplateSpec};
 use api::selector::Selector;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
+use hashbrown::HashMap;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::core::NamespaceResourceScope;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use self::plan::{Plan, Snapshot};
+use self::standing::Standings;
 use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, pods, status, template};
 use crate::context::Context;
@@ -61,6 +65,8 @@ pub struct ReplicaSetController<K> {
     /// Writes to pods, and to the set's own status.
     written: Written,
     own: Written,
+    /// Of large sets, until they have what they want.
+    standings: Mutex<HashMap<ObjectKey, Standings>>,
 }
 
 impl<K: Set> ReplicaSetController<K> {
@@ -76,10 +82,11 @@ impl<K: Set> ReplicaSetController<K> {
             recorder: context.recorder(K::SERVICE_ACCOUNT),
             written: Written::default(),
             own: Written::default(),
+            standings: Mutex::default(),
         }
     }
 
-    fn snapshot(&self, set: Arc<ReplicaSet>, selector: Selector) -> Snapshot {
+    fn snapshot(&self, set: Arc<ReplicaSet>, selector: &Selector, standings: &mut Standings) -> Snapshot {
         let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
         let uid = set.metadata.uid.as_deref().unwrap_or_default();
         let candidates = children::candidates(&self.pods, uid, namespace);
@@ -95,7 +102,7 @@ impl<K: Set> ReplicaSetController<K> {
             }
         };
         let related = related.into_iter().filter(|pod| pods::is_active(pod)).collect();
-        Snapshot { set, selector, pods: candidates, related }
+        Snapshot { pods: standings.look(&set, selector, candidates), set, related }
     }
 
     async fn apply(&self, key: &ObjectKey, set: &K, plan: &Plan, template: Option<&PodTemplateSpec>) -> Result<()> {
@@ -197,6 +204,7 @@ impl<K: Set> Controller for ReplicaSetController<K> {
         let Some(object) = self.sets.get_key(key) else {
             self.written.forget(key);
             self.own.forget(key);
+            self.standings.lock().remove(key);
             return Ok(Next::Done);
         };
         if !self.written.seen(key, &self.pods) || !self.own.seen(key, &self.sets) {
@@ -207,8 +215,11 @@ impl<K: Set> Controller for ReplicaSetController<K> {
             return Ok(Next::Done);
         };
         let (set, now) = (object.as_set(), base::clock::now());
-        let snapshot = self.snapshot(set.clone(), selector);
-        let plan = plan::plan(&snapshot, now);
+        let mut standings = self.standings.lock().remove(key).unwrap_or_default();
+        let plan = plan::plan(&self.snapshot(set.clone(), &selector, &mut standings), now);
+        if plan.active.len() >= plan::BURST && i32::try_from(plan.ready) != Ok(plan::wanted_replicas(&set)) {
+            self.standings.lock().insert(key.clone(), standings);
+        }
         let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
         let managed = self.apply(key, &object, &plan, template).await;
         let failure = managed.as_ref().err().map(|error| match error {
@@ -220,7 +231,11 @@ impl<K: Set> Controller for ReplicaSetController<K> {
         Ok(match plan::next_availability(&set, &plan, now) {
             Some(delay) => Next::After(delay),
             None if plan.create > 0 || !plan.delete.is_empty() => Next::Done,
-            None => Next::by_size(plan.active.len()),
+            None => match (plan.active.len(), plan.active.len() - plan.ready) {
+                (all, 0) => Next::by_size(all),
+                // Sooner as the last pods get ready: somebody waits for that.
+                (all, unready) => Next::by_size(all.min(all / 8 + 8 * unready)),
+            },
         })
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 use api::meta::v1::Time;
-use api::selector::Selector;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
-use crate::common::owners::{Claim, claim};
+use super::standing::Standing;
+use crate::common::owners::Claim;
 use crate::common::pods;
 
 /// Pods created or deleted in one go.
@@ -20,9 +20,8 @@ const GROWTH: usize = 4;
 
 pub struct Snapshot {
     pub set: Arc<ReplicaSet>,
-    pub selector: Selector,
     /// All pods of the namespace that the set owns or could adopt.
-    pub pods: Vec<Arc<KnownPod>>,
+    pub pods: Vec<(Arc<KnownPod>, Standing)>,
     /// Active pods of all sets with the same owner, for spreading deletions over nodes.
     pub related: Vec<Arc<KnownPod>>,
 }
@@ -38,21 +37,26 @@ pub struct Plan {
     /// The pods that count for the status: claimed and active.
     pub active: Vec<Arc<KnownPod>>,
     pub terminating: usize,
+    /// Of the active ones.
+    pub labelled: usize,
+    pub ready: usize,
+    pub available: usize,
 }
 
 pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
     let set = &snapshot.set;
     let mut plan = Plan::default();
-    for pod in &snapshot.pods {
-        match claim(&set.metadata, &snapshot.selector, &pod.metadata) {
+    let min_ready = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
+    for (pod, standing) in &snapshot.pods {
+        match standing.claim {
             Claim::Ignore => continue,
             // Upstream leaves finished pods alone.
-            _ if pods::is_finished(pod) => continue,
+            _ if standing.is_finished => continue,
             Claim::Release => {
                 plan.release.push(pod.clone());
                 continue;
             }
-            _ if pods::is_terminating(pod) => {
+            _ if standing.is_terminating => {
                 plan.terminating += 1;
                 continue;
             }
@@ -60,6 +64,9 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
             Claim::Keep => {}
         }
         plan.active.push(pod.clone());
+        plan.labelled += usize::from(standing.is_labelled);
+        plan.ready += usize::from(standing.is_ready);
+        plan.available += usize::from(standing.is_ready && (min_ready == 0 || pods::is_available(pod, min_ready, now)));
     }
     if set.metadata.deletion_timestamp.is_none() {
         let wanted = usize::try_from(wanted_replicas(set)).unwrap_or(0);
@@ -95,24 +102,13 @@ fn surplus(active: &[Arc<KnownPod>], wanted: usize, related: &[Arc<KnownPod>], n
 
 /// The status after the pods were managed; `failure` is what went wrong then.
 pub fn status(set: &ReplicaSet, plan: &Plan, failure: Option<&str>, now: Timestamp) -> ReplicaSetStatus {
-    let min_ready = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
-    let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref()).and_then(|template| template.metadata.as_ref());
-    let template_labels = template.and_then(|meta| meta.labels.as_ref()).map(Selector::from_map).unwrap_or_else(Selector::everything);
-    // In one pass: of a large set it is fetching the pods from memory that takes the time.
-    let (mut labelled, mut ready, mut available) = (0, 0, 0);
-    for pod in &plan.active {
-        labelled += usize::from(template_labels.matches_opt(pod.metadata.labels.as_ref()));
-        ready += usize::from(pods::is_ready(pod));
-        available += usize::from(pods::is_available(pod, min_ready, now));
-    }
-
     let old = set.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let surplus = i64::try_from(plan.active.len()).unwrap_or(i64::MAX) - i64::from(wanted_replicas(set));
     ReplicaSetStatus {
         replicas: number(plan.active.len()),
-        fully_labeled_replicas: Some(number(labelled)),
-        ready_replicas: Some(number(ready)),
-        available_replicas: Some(number(available)),
+        fully_labeled_replicas: Some(number(plan.labelled)),
+        ready_replicas: Some(number(plan.ready)),
+        available_replicas: Some(number(plan.available)),
         terminating_replicas: Some(number(plan.terminating)),
         observed_generation: set.metadata.generation,
         conditions: conditions(old, failure, surplus, now),
@@ -143,6 +139,7 @@ fn conditions(mut old: Vec<ReplicaSetCondition>, failure: Option<&str>, surplus:
 
 /// When a pod that is ready now becomes available, if nothing changes.
 pub fn next_availability(set: &ReplicaSet, plan: &Plan, now: Timestamp) -> Option<Duration> {
+    (plan.available < plan.ready).then_some(())?;
     pods::next_available(&plan.active, set.spec.as_ref().and_then(|spec| spec.min_ready_seconds)?, now)
 }
 

@@ -64,8 +64,11 @@ fn pod(text: &str) -> Arc<KnownPod> {
 }
 
 fn snapshot(replicas: i32, pods: &[&str]) -> Snapshot {
-    let pods: Vec<Arc<KnownPod>> = pods.iter().map(|text| pod(text)).collect();
-    Snapshot { set: Arc::new(set(replicas)), selector: Selector::from_map(&labels()), related: pods.clone(), pods }
+    snapshot_of(set(replicas), pods.iter().map(|text| pod(text)).collect(), &mut Standings::default())
+}
+
+fn snapshot_of(set: ReplicaSet, pods: Vec<Arc<KnownPod>>, standings: &mut Standings) -> Snapshot {
+    Snapshot { related: pods.clone(), pods: standings.look(&set, &Selector::from_map(&labels()), pods), set: Arc::new(set) }
 }
 
 /// What a plan does, as `create N`, `delete NAME`, `adopt NAME`, `release NAME`.
@@ -95,9 +98,10 @@ fn plans() {
 
 #[test]
 fn a_deleted_set_manages_nothing() {
-    let mut snapshot = snapshot(3, &["a", "b:orphan"]);
-    Arc::make_mut(&mut snapshot.set).metadata.deletion_timestamp = Some(Time(now()));
-    let plan = plan::plan(&snapshot, now());
+    let (mut set, pods, mut standings) = (set(3), vec![pod("a"), pod("b:orphan")], Standings::default());
+    assert_eq!(plan::plan(&snapshot_of(set.clone(), pods.clone(), &mut standings), now()).adopt.len(), 1);
+    set.metadata.deletion_timestamp = Some(Time(now()));
+    let plan = plan::plan(&snapshot_of(set, pods, &mut standings), now());
     assert_eq!((plan.create, plan.adopt.len(), plan.delete.len()), (0, 0, 0));
 }
 
@@ -132,4 +136,21 @@ fn looks_again_when_a_pod_becomes_available() {
     let plan = plan::plan(&snapshot, now());
     assert_eq!(plan::status(&snapshot.set, &plan, None, now()).available_replicas, Some(0));
     assert_eq!(plan::next_availability(&snapshot.set, &plan, now()).map(|delay| delay.as_secs()), Some(20));
+}
+
+#[test]
+fn what_is_remembered_of_pods_follows_them_and_the_template() {
+    let (mut set, steady, mut standings) = (set(2), pod("a:ready"), Standings::default());
+    let mut counts = |set: &ReplicaSet, other: &str| {
+        let plan = plan::plan(&snapshot_of(set.clone(), vec![steady.clone(), pod(other)], &mut standings), now());
+        (plan.ready, plan.labelled)
+    };
+    // Each state of the other one is gone before the next is made, which could have its address.
+    for _ in 0..10 {
+        assert_eq!((counts(&set, "b"), counts(&set, "b:ready")), ((1, 2), (2, 2)));
+    }
+    let template = set.spec.as_mut().unwrap().template.as_mut().unwrap();
+    template.metadata.as_mut().unwrap().labels.as_mut().unwrap().insert("more".into(), String::new());
+    set.metadata.generation = Some(4);
+    assert_eq!(counts(&set, "b"), (1, 0));
 }
