@@ -176,6 +176,10 @@ impl Writer {
         while close.is_none()
             && let Some(first) = messages.blocking_recv()
         {
+            if matches!(&first, Message::Propose(group) if group.is_full()) {
+                // More are being made. If that is on this very processor they come first, and share the sync; on an idle one this returns at once.
+                std::thread::yield_now();
+            }
             let mut batch = Vec::new();
             let mut bytes = 0;
             let mut next = Some(first);

@@ -28,6 +28,12 @@ pub(crate) struct Group {
     number: u64,
 }
 
+impl Group {
+    pub fn is_full(&self) -> bool {
+        self.proposals.len() >= ENOUGH
+    }
+}
+
 pub(crate) type Inbox = mpsc::UnboundedReceiver<Message>;
 
 pub(crate) struct Inlet {
