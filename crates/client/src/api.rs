@@ -12,7 +12,7 @@ use codec::Codec;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use http::{Request, Response};
+use http::{HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use kube::api::{
     DeleteParams, EvictParams, GetParams, ListParams, ObjectList, Patch, PatchParams, PostParams, TypeMeta, WatchEvent, WatchParams,
@@ -319,7 +319,11 @@ impl Collection {
         async move { Ok(events::read(send(&client, request).await?.into_body(), decoder)) }.boxed()
     }
 
-    async fn receipt(&self, request: Requested) -> Result<Receipt> {
+    async fn receipt(&self, mut request: Requested) -> Result<Receipt> {
+        if let Ok(request) = &mut request {
+            // Our server then sends no more than that; others send the object.
+            request.headers_mut().insert(HeaderName::from_static("prefer"), HeaderValue::from_static("return=minimal"));
+        }
         let nameless = || Error::SerdeError(serde::de::Error::custom("the server's answer is no object with a name and a version"));
         Receipt::of(&self.answer(request).await?).ok_or_else(nameless)
     }

@@ -67,26 +67,21 @@ impl Recorder {
 
     /// Records that something happened to `regarding`. `action` is what the component did or tried, `note` a sentence for people.
     pub fn event(&self, regarding: &ObjectReference, event_type: EventType, reason: &str, action: &str, note: impl Into<String>) {
-        let mut note = note.into();
-        if note.len() > MAX_NOTE {
-            let end = (0..=MAX_NOTE).rev().find(|&end| note.is_char_boundary(end)).unwrap_or(0);
-            note.truncate(end);
-        }
-        let occurrence = Occurrence {
-            regarding: regarding.clone(),
-            event_type,
-            reason: reason.to_owned(),
-            action: action.to_owned(),
-            note,
-            at: base::clock::now(),
-        };
-        if self.sender.try_send(occurrence).is_err() {
+        self.record(regarding, event_type, reason, action, note.into());
+    }
+
+    fn record(&self, regarding: &ObjectReference, event_type: EventType, reason: &str, action: &str, mut note: String) {
+        let Ok(place) = self.sender.try_reserve() else {
             // A line for each would cost nearly as much as writing them.
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             if dropped.is_power_of_two() || dropped.is_multiple_of(10_000) {
                 tracing::warn!(reason, dropped, "too many events wait to be written, dropping some");
             }
-        }
+            return;
+        };
+        note.truncate(note.floor_char_boundary(MAX_NOTE));
+        let (reason, action) = (reason.to_owned(), action.to_owned());
+        place.send(Occurrence { regarding: regarding.clone(), event_type, reason, action, note, at: base::clock::now() });
     }
 }
 

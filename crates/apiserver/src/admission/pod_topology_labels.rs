@@ -23,7 +23,7 @@ impl PodTopologyLabels {
     }
 
     fn copy(&self, node: Option<&str>, to: &mut ObjectMeta) {
-        let labels = node.and_then(|node| self.objects.labels::<Node>(None, node));
+        let labels = node.and_then(|node| self.objects.labels::<Node>(None, node, "topology.kubernetes.io/"));
         add(to, &labels.unwrap_or_default());
     }
 }

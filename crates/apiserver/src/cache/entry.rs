@@ -135,9 +135,9 @@ impl Entry {
         // It ends at the list.
         Cursor::of(&self.value()[self.metadata as usize..])?.fields(|from, name| {
             if name != "managedFields" {
-                return from.skip();
+                return from.jump().map(drop);
             }
-            owners = from.literal().filter(|list| !matches!(*list, "null" | "[]")).map(Owners::of_text);
+            owners = from.jump().filter(|list| !matches!(*list, "null" | "[]")).map(Owners::of_text);
             None
         });
         owners
@@ -204,7 +204,7 @@ impl Entry {
     /// `{"resourceVersion":"5",...}`.
     pub fn write_metadata(&self, out: &mut Vec<u8>) {
         let rest = &self.value()[self.metadata as usize..];
-        let end = Cursor::of(rest).and_then(|mut from| from.skip().map(|()| from.place()));
+        let end = Cursor::of(rest).and_then(|mut from| from.jump().map(str::len));
         self.write_with_version(end.map_or(b"{}", |end| &rest[..end]), out);
     }
 

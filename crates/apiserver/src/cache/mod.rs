@@ -1,6 +1,7 @@
 //! The watch cache: every stored object, fed by one watch of each store. Reads ask it whether it has reached a revision. Must not write.
 
 mod collection;
+mod difference;
 mod entry;
 mod objects;
 mod packed;

@@ -83,10 +83,10 @@ impl Objects {
         self.remembered(&*self.collection::<K>()?.get(&key(namespace, name))?)
     }
 
-    /// As `get`, but its labels alone: nothing is decoded for them.
-    pub fn labels<K: Kind>(&self, namespace: Option<&str>, name: &str) -> Option<BTreeMap<String, String>> {
+    /// As `get`, but only its labels whose keys begin so: nothing is decoded for them.
+    pub fn labels<K: Kind>(&self, namespace: Option<&str>, name: &str, prefix: &str) -> Option<BTreeMap<String, String>> {
         let entry = self.collection::<K>()?.get(&key(namespace, name))?;
-        Some(entry.labels().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+        Some(entry.labels().filter(|(key, _)| key.starts_with(prefix)).map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
     /// All objects of a namespace, or of all; from the cache.

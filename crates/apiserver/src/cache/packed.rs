@@ -7,10 +7,11 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use lz4_flex::block::{compress_with_dict, decompress_with_dict};
 use parking_lot::Mutex;
 
-/// Little is gained on smaller ones, and LZ4 looks back no further than twice the largest.
+use super::difference::{self, Index};
+
+/// Little is gained on smaller ones, and larger ones are rare.
 const SIZES: RangeInclusive<usize> = 256..=32 << 10;
 /// A difference is kept if it is so many times smaller than the object.
 const GAIN: usize = 3;
@@ -20,7 +21,7 @@ const LENGTH_STEP: usize = 256;
 #[derive(Clone, Debug)]
 pub struct Packed {
     model: Arc<Bytes>,
-    /// A block of LZ4 with the model as its dictionary. Empty: the bytes are the model's.
+    /// Empty: the bytes are the model's.
     difference: Box<[u8]>,
     length: usize,
 }
@@ -40,13 +41,29 @@ impl Packed {
         if self.difference.is_empty() {
             return Bytes::clone(&self.model);
         }
-        decompress_with_dict(&self.difference, self.length, &self.model).expect("it was made here, from this model").into()
+        let mut whole = Vec::with_capacity(self.length);
+        difference::restore(&self.model, &self.difference, &mut whole);
+        whole.into()
     }
 }
 
 /// The models of one collection, by family and length. One lives as long as an object that is told by it.
 #[derive(Default)]
-pub struct Models(Mutex<HashMap<u64, Weak<Bytes>>>);
+pub struct Models(Mutex<HashMap<u64, Model>>);
+
+struct Model {
+    bytes: Weak<Bytes>,
+    /// Only while others of its family come.
+    index: Option<Arc<Index>>,
+}
+
+impl Model {
+    fn indexed(&mut self) -> Option<(Arc<Bytes>, Arc<Index>)> {
+        let bytes = self.bytes.upgrade()?;
+        let index = self.index.get_or_insert_with(|| Arc::new(Index::of(&bytes))).clone();
+        Some((bytes, index))
+    }
+}
 
 impl Models {
     /// An object that is like no other stays whole, and is the model for the next ones of its family.
@@ -59,21 +76,21 @@ impl Models {
         let stem = name.rsplit_once('-').map_or(name, |(stem, _)| stem);
         stem.bytes().filter(|letter| !letter.is_ascii_digit()).for_each(|letter| family.write_u8(letter));
         family.write_usize(whole.length / LENGTH_STEP);
-        let model = self.0.lock().get(&family.finish()).and_then(Weak::upgrade);
-        if let Some(model) = model {
-            let block = compress_with_dict(&whole.model, &model);
-            if block.len() * GAIN <= whole.length {
-                (whole.model, whole.difference) = (model, block[..].into());
-                return;
-            }
+        let model = self.0.lock().get_mut(&family.finish()).and_then(Model::indexed);
+        if let Some((model, index)) = model
+            && let Some(difference) = difference::between(&model, &index, &whole.model, whole.length / GAIN)
+        {
+            (whole.model, whole.difference) = (model, difference);
+            return;
         }
-        self.0.lock().insert(family.finish(), Arc::downgrade(&whole.model));
+        self.0.lock().insert(family.finish(), Model { bytes: Arc::downgrade(&whole.model), index: None });
     }
 
-    /// Forgets the families that have died out.
+    /// Forgets the families that have died out, and all indexes.
     pub fn trim(&self) {
         let mut models = self.0.lock();
-        models.retain(|_, model| model.strong_count() > 0);
+        models.retain(|_, model| model.bytes.strong_count() > 0);
+        models.values_mut().for_each(|model| model.index = None);
         models.shrink_to(16);
     }
 }

@@ -1,7 +1,7 @@
 //! How long admission takes, and what webhooks answer (apiserver/pkg/admission/metrics).
 
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -66,9 +66,17 @@ pub const VALIDATE: &str = "validate";
 /// Webhooks have another word for the second.
 pub const VALIDATING: &str = "validating";
 
-/// The metrics of a plugin's successes, by step and operation.
+/// The metrics of successes, by step and operation: nearly every write needs them.
 #[derive(Default)]
 pub struct Known([[OnceLock<Histogram>; 4]; 2]);
+
+impl Known {
+    fn observe(&self, r#type: &str, operation: Operation, is_rejected: bool, took: Duration, find: &dyn Fn() -> Histogram) {
+        let place = &self.0[usize::from(r#type == VALIDATE)][operation as usize];
+        let histogram = if is_rejected { &find() } else { place.get_or_init(find) };
+        histogram.observe(took.as_secs_f64());
+    }
+}
 
 /// What came of a question to a webhook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +94,7 @@ pub enum Answered {
 #[derive(Clone)]
 pub struct Meters {
     steps: Times<Step>,
+    known_steps: Arc<Known>,
     plugins: Times<Plugin>,
     webhooks: Times<Webhook>,
     asked: Family<Asked, Counter>,
@@ -105,6 +114,7 @@ impl Default for Meters {
     fn default() -> Self {
         Self {
             steps: Family::new_with_constructor(seconds),
+            known_steps: Arc::default(),
             plugins: Family::new_with_constructor(seconds),
             webhooks: Family::new_with_constructor(webhook_seconds),
             asked: Family::default(),
@@ -130,15 +140,14 @@ impl Meters {
     }
 
     pub fn step(&self, r#type: &'static str, operation: Operation, is_rejected: bool, took: Duration) {
-        self.steps.get_or_create(&step(r#type, operation, is_rejected)).observe(took.as_secs_f64());
+        let find = || self.steps.get_or_create_owned(&step(r#type, operation, is_rejected));
+        self.known_steps.observe(r#type, operation, is_rejected, took, &find);
     }
 
     /// `known`: where the plugin keeps what it needs for nearly every write.
     pub fn plugin(&self, name: &'static str, r#type: &'static str, operation: Operation, is_rejected: bool, known: &Known, took: Duration) {
         let find = || self.plugins.get_or_create_owned(&Plugin { name, of: step(r#type, operation, is_rejected) });
-        let place = &known.0[usize::from(r#type == VALIDATE)][operation as usize];
-        let histogram = if is_rejected { &find() } else { place.get_or_init(find) };
-        histogram.observe(took.as_secs_f64());
+        known.observe(r#type, operation, is_rejected, took, &find);
     }
 
     pub fn webhook(&self, name: &str, r#type: &'static str, operation: Operation, answered: Answered, took: Duration) {

@@ -4,8 +4,8 @@ pub mod admission;
 mod scrape;
 pub mod stores;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -118,7 +118,8 @@ pub struct Course {
 
 /// The metrics of requests of one kind, so that each request looks for them once.
 struct Meters {
-    fine: Counter,
+    /// Those answered with 200 and with 201, once there are any.
+    fine: [OnceLock<Counter>; 2],
     durations: Histogram,
     own_durations: Histogram,
     sizes: Histogram,
@@ -227,7 +228,7 @@ impl Metrics {
             return known.clone();
         }
         let meters = Arc::new(Meters {
-            fine: self.requests.get_or_create_owned(&WithCode { of: *key, code: 200 }),
+            fine: Default::default(),
             durations: self.durations.get_or_create_owned(key),
             own_durations: self.own_durations.get_or_create_owned(&key.of),
             sizes: self.sizes.get_or_create_owned(&key.of),
@@ -247,11 +248,10 @@ impl Metrics {
             return response;
         }
         let meters = self.meters(&key);
-        if course.code == 200 {
-            _ = meters.fine.inc()
-        } else {
-            _ = count(course.code)
-        }
+        match meters.fine.get(usize::from(course.code.wrapping_sub(200))) {
+            Some(known) => known.get_or_init(|| self.requests.get_or_create_owned(&WithCode { of: key, code: course.code })).inc(),
+            None => count(course.code),
+        };
         meters.durations.observe(course.took.as_secs_f64());
         meters.own_durations.observe(course.took.saturating_sub(course.waited).as_secs_f64());
         if matches!(labels.verb, "GET" | "LIST") { response.map(|body| measured(body, &meters.sizes)) } else { response }

@@ -22,38 +22,45 @@ const SUFFIX_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const GENERATE_ATTEMPTS: usize = 8;
 const CLAIM_ATTEMPTS: usize = 8;
 
+/// A generated name that is taken is generated anew. That is too rare to keep a copy of each object for it: all begins again.
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
-    let object = body::object(call, bytes)?;
-    let manager = call.field_manager();
-    let entry = create_object(call, object, Ownership::Update(manager)).await?;
-    get::reply(call, 201, &entry).await
+    let (said, mut tries) = (call.record.mark(), 0);
+    loop {
+        let object = body::object(call, bytes)?;
+        let wanted = shaped(call, object, &Ownership::Update(call.field_manager())).await?;
+        let is_generated = is_empty(&wanted.meta().name);
+        tries += 1;
+        match attempt(call, named(wanted), call.is_dry_run()?).await {
+            Err(error) if is_generated && tries < GENERATE_ATTEMPTS && error.is(api::Reason::AlreadyExists) => call.record.rewind(said),
+            done => return get::reply(call, 201, &done?).await,
+        }
+    }
 }
 
-/// Runs every stage of a create; a generated name that is taken is generated anew.
-pub async fn create_object(call: &Call, mut object: Box<dyn Object>, ownership: Ownership) -> Result<Entry, StatusError> {
+/// Runs every stage of a create, for a request that names the object.
+pub async fn create_object(call: &Call, object: Box<dyn Object>, ownership: Ownership) -> Result<Entry, StatusError> {
+    attempt(call, named(shaped(call, object, &ownership).await?), call.is_dry_run()?).await
+}
+
+/// The object as defaults and admission make it.
+async fn shaped(call: &Call, mut object: Box<dyn Object>, ownership: &Ownership) -> Result<Draft, StatusError> {
     place(call, object.as_mut())?;
     wipe_meta(object.meta_mut());
     let name = object.meta().name.clone().unwrap_or_default();
     let mut wanted = Draft::new(call.resource.row.clone(), call.subresource(), object);
     let step = Step::new(Operation::Create, &name, call.is_dry_run()?);
-    stages::shape(call, step, &mut wanted, None, &ownership).await?;
+    stages::shape(call, step, &mut wanted, None, ownership).await?;
     // Admission may have put another object in its place.
     check_namespace(call, &mut wanted.meta_mut().namespace)?;
-    let prefix = wanted.meta().generate_name.clone().unwrap_or_default();
-    if !is_empty(&wanted.meta().name) || prefix.is_empty() {
-        return attempt(call, wanted, step.dry_run).await;
+    Ok(wanted)
+}
+
+fn named(mut wanted: Draft) -> Draft {
+    let meta = wanted.meta();
+    if let Some(name) = meta.generate_name.as_deref().filter(|prefix| !prefix.is_empty() && is_empty(&meta.name)).map(generated_name) {
+        wanted.meta_mut().name = Some(name);
     }
-    let said = call.record.mark();
-    let mut tries = 0;
-    loop {
-        let mut named = wanted.clone();
-        named.meta_mut().name = Some(generated_name(&prefix));
-        tries += 1;
-        match attempt(call, named, step.dry_run).await {
-            Err(error) if tries < GENERATE_ATTEMPTS && error.is(api::Reason::AlreadyExists) => call.record.rewind(said),
-            done => return done,
-        }
-    }
+    wanted
 }
 
 /// Stores the object under the name that it has now. Where another server has just given out what it would hold, it gets something else.

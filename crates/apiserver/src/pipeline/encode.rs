@@ -2,6 +2,7 @@
 
 use api::StatusError;
 use bytes::Bytes;
+use codec::text::{write_int, write_text};
 use kinds::Column;
 use serde_json::{Value, json};
 
@@ -41,6 +42,17 @@ pub fn media(json: Bytes, view: View) -> Result<Bytes, StatusError> {
         Media::Yaml => super::convert::to_yaml(&json),
         Media::Protobuf => super::convert::to_protobuf(&json),
     }
+}
+
+/// Name and version alone.
+pub fn receipt(entry: &Entry) -> Bytes {
+    let mut out = String::with_capacity(256);
+    out.push_str(r#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{"name":"#);
+    write_text(&mut out, entry.name());
+    out.push_str(r#","resourceVersion":""#);
+    write_int(&mut out, entry.revision);
+    out.push_str("\"}}");
+    out.into()
 }
 
 pub fn metadata_only(entry: &Entry) -> Bytes {

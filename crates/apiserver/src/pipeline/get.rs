@@ -1,7 +1,7 @@
 //! GET of one object.
 
 use api::StatusError;
-use http::{HeaderValue, Response};
+use http::{HeaderName, HeaderValue, Response};
 use kinds::RowRef;
 use store::{KeyRange, Kv, RangeRequest};
 
@@ -9,7 +9,10 @@ use super::call::Call;
 use super::{convert, encode, list, select};
 use crate::cache::{Entry, store_error};
 use crate::transport::body::Body;
+use crate::transport::negotiate::View;
 use crate::transport::response::respond;
+
+const PREFER: HeaderName = HeaderName::from_static("prefer");
 
 /// Without a resourceVersion the store answers (consistent), unless the cache has all of it; with one the cache does, once it is there.
 pub async fn get(call: &Call) -> Result<Response<Body>, StatusError> {
@@ -72,9 +75,19 @@ pub fn guessed(call: &Call, name: &str) -> Result<Option<Entry>, StatusError> {
     Ok(collection.get(&key[collection.prefix.len()..]).map(|known| known.unpacked()))
 }
 
+/// `Prefer: return=minimal` (RFC 7240), which upstream does not heed. The audit log has the answer as it is sent, and is to have the object.
+fn wants_receipt(call: &Call) -> bool {
+    matches!(call.verb, "create" | "update" | "patch")
+        && call.view == View::JSON
+        && call.headers.get(PREFER).is_some_and(|wish| wish == "return=minimal")
+        && !call.record.is_audited()
+}
+
 /// Sends an object in the asked view.
 pub async fn reply(call: &Call, code: u16, entry: &Entry) -> Result<Response<Body>, StatusError> {
-    let body = if call.resource.converter.is_some() {
+    let body = if wants_receipt(call) {
+        encode::receipt(entry)
+    } else if call.resource.converter.is_some() {
         let entry = convert::ready_one(&call.core.callouts, &call.resource, entry.at(entry.revision)).await?;
         encode::object(&call.resource, &entry, call.view, true)?
     } else {

@@ -147,7 +147,9 @@ fn count(call: &Call, wanted: &mut dyn Object, old: &dyn Object) {
 fn validate(call: &Call, name: &str, wanted: &dyn Object, old: Option<&dyn Object>) -> Result<(), StatusError> {
     let row = &*call.resource.row;
     let mut errors = FieldErrors::default();
-    kinds::validation::object_meta(call.info(), wanted.meta(), &mut errors);
+    if !old.is_some_and(|old| kinds::validation::is_meta_as_valid_as(wanted.meta(), old.meta())) {
+        kinds::validation::object_meta(call.info(), wanted.meta(), &mut errors);
+    }
     match old {
         None => kinds::validation::created(row, wanted, &mut errors),
         Some(old) => {

@@ -7,6 +7,7 @@ use api::{FieldErrors, Path, StatusError};
 use bytes::Bytes;
 use http::Response;
 use kinds::Object;
+use kinds::written::Narrow;
 use serde_json::Value;
 
 use super::call::Call;
@@ -30,17 +31,21 @@ pub struct Current {
     json: OnceLock<Value>,
     /// It is stored in a version that is not the one to store any more.
     is_stale: bool,
+    /// The object has no more of its spec than this.
+    narrow: Option<Narrow>,
     /// What is wanted is known to differ in its metadata alone.
     pub is_only_metadata: AtomicBool,
 }
 
 impl Current {
     async fn of(call: &Call, stored: Entry) -> Result<Self, StatusError> {
-        let (row, mut json) = (&call.resource.row, OnceLock::new());
+        let (row, mut json, mut narrow) = (&call.resource.row, OnceLock::new(), None);
         let bytes = stored.value();
         let is_stale = convert::is_stale(&call.resource, &bytes);
         let (entry, mut object, owners) = if !call.resource.is_converted() && kinds::written::is_as_go(&bytes) {
-            let (object, owners) = (row.decode_unowned(&bytes).map_err(StatusError::internal)?, stored.owners());
+            let cut;
+            (narrow, cut) = Narrow::of(call.subresource()).and_then(|narrow| Some((narrow, narrow.cut(&bytes)?))).unzip();
+            let (object, owners) = (row.decode_unowned(cut.as_deref().unwrap_or(&bytes)).map_err(StatusError::internal)?, stored.owners());
             (stored, object, owners)
         } else {
             let entry = convert::ready_one(&call.core.callouts, &call.resource, stored).await?;
@@ -56,12 +61,18 @@ impl Current {
         object.meta_mut().resource_version = Some(entry.revision.to_string());
         let mut object = Draft::new(row.clone(), call.subresource(), object);
         object.set_owners(owners);
-        Ok(Self { object, entry, json, is_stale, is_only_metadata: AtomicBool::new(false) })
+        Ok(Self { object, entry, json, is_stale, narrow, is_only_metadata: AtomicBool::new(false) })
     }
 
     /// Its JSON in the resource's version, as upstream would write it, but for the list of owners: that is beside the object.
     pub fn json(&self, call: &Call) -> &Value {
         self.json.get_or_init(|| write::finish(call, self.object.object()))
+    }
+
+    /// What is stored of an object that was made from this one.
+    fn whole(&self, encoded: Bytes) -> Result<Bytes, StatusError> {
+        let Some(narrow) = self.narrow else { return Ok(encoded) };
+        narrow.restore(&encoded, &self.entry.value()).map(Bytes::from).ok_or_else(|| StatusError::internal("the object has lost its spec"))
     }
 
     /// Whether the same would be stored of the other one.
@@ -187,7 +198,7 @@ async fn swap(call: &Call, current: Current, mut wanted: Box<dyn Object>, owners
     let bytes = if is_same && !current.is_stale {
         current.entry.value()
     } else {
-        write::encode(call, wanted.object(), if is_same { old.owners() } else { wanted.owners() }).await?
+        current.whole(write::encode(call, wanted.object(), if is_same { old.owners() } else { wanted.owners() }).await?)?
     };
     if changes_nothing || step.dry_run {
         return Ok(Some(Updated::Stored(write::unwritten(call, &name, bytes, current.entry.revision)?)));

@@ -378,3 +378,40 @@ async fn an_update_sees_what_another_server_has_just_done() {
     assert_eq!((ask("GET", "", json!({})).await, ask("GET", "/c", json!({})).await), (500, 500));
     tasks.stop();
 }
+
+#[tokio::test]
+async fn who_prefers_it_is_told_name_and_version_alone() {
+    let server = server().await;
+    let ask = async |method, path: &str, media, body: Value| {
+        let (code, _, body) = server.0.ask(method, path, &[("content-type", media), ("prefer", "return=minimal")], body.to_string()).await;
+        (code, serde_json::from_slice::<Value>(&body).unwrap())
+    };
+    let (code, made) = ask(Method::POST, MAPS, JSON, json!({"metadata": {"generateName": "a-"}, "data": {"k": "v"}})).await;
+    let path = format!("{MAPS}/{}", made["metadata"]["name"].as_str().unwrap());
+    let (_, patched) = ask(Method::PATCH, &path, MERGE, json!({"data": {"k": "w"}})).await;
+    let (_, whole) = ask(Method::GET, &path, JSON, Value::Null).await;
+    assert_eq!((code, &whole["data"]["k"]), (201, &json!("w")));
+    let metadata = json!({"name": whole["metadata"]["name"], "resourceVersion": whole["metadata"]["resourceVersion"]});
+    assert_eq!(patched, json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata}));
+    assert_ne!(made, patched);
+}
+
+#[tokio::test]
+async fn a_binding_leaves_the_rest_of_the_spec_as_it_is() {
+    let server = server().await;
+    let pod = |name: &str, gates: Value| {
+        let containers = json!([{"name": "c", "image": "i", "args": ["}\"spec\":{\\"]}]);
+        json!({"metadata": {"name": name}, "spec": {"containers": containers, "nodeSelector": {"nodeName": "x"}, "schedulingGates": gates}})
+    };
+    let bind = async |name: &str, node: &str| {
+        let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name}, "target": {"name": node}});
+        server.send(Method::POST, &format!("{PODS}/{name}/binding"), JSON, binding).await.code
+    };
+    let mut expected = server.post(PODS, pod("free", json!([]))).await;
+    server.post(PODS, pod("gated", json!([{"name": "wait"}]))).await;
+    let codes = [bind("free", "Not a name").await, bind("free", "n").await, bind("free", "other").await, bind("gated", "n").await];
+    assert_eq!(codes, [422, 201, 409, 409]);
+    expected["spec"]["nodeName"] = "n".into();
+    let bound = server.send(Method::GET, &format!("{PODS}/free"), JSON, "").await.body;
+    assert_eq!((&bound["spec"], &bound["metadata"]["managedFields"]), (&expected["spec"], &expected["metadata"]["managedFields"]));
+}

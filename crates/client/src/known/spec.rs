@@ -79,9 +79,9 @@ impl KnownSpec {
             "nodeName" => from.text().map(|text| node_name = Some(text.into_owned())),
             "hostname" => from.text().map(|text| hostname = Some(text.into_owned())),
             "subdomain" => from.text().map(|text| subdomain = Some(text.into_owned())),
-            "affinity" => from.literal().map(|text| affinity = Some(text)),
+            "affinity" => from.jump().map(|text| affinity = Some(text)),
             "containers" | "initContainers" => list(from, out, container),
-            "volumes" => list(from, out, |from, out| from.literal().map(|volume| out.extend((!is_own(volume)).then_some(volume)))),
+            "volumes" => list(from, out, |from, out| from.jump().map(|volume| out.extend((!is_own(volume)).then_some(volume)))),
             _ => copy(from, out, is_kept(OF_POD, name)),
         })?;
         if let Some(affinity) = affinity {
@@ -119,13 +119,13 @@ fn is_own(volume: &str) -> bool {
     let mut is_own = false;
     Cursor::new(volume).fields(|from, name| {
         is_own = OWN_VOLUMES.contains(&&*name) && from.peek() == Some(b'{');
-        if is_own { None } else { from.skip() }
+        if is_own { None } else { from.jump().map(drop) }
     });
     is_own
 }
 
 fn copy(from: &mut Cursor<'_>, out: &mut String, is_kept: bool) -> Option<()> {
-    if is_kept { from.literal().map(|text| out.push_str(text)) } else { from.skip() }
+    from.jump().map(|text| out.extend(is_kept.then_some(text)))
 }
 
 /// Copies the fields of which `each` writes the value.

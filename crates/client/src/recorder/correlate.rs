@@ -1,10 +1,9 @@
 //! Decides what becomes of an occurrence: a new Event, a higher count on an old one, or nothing (client-go/tools/record/events_cache.go). No I/O.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
 use std::time::Duration;
 
 use api::core::v1::ObjectReference;
+use hashbrown::{HashMap, HashSet};
 use jiff::Timestamp;
 use tokio::time::Instant;
 

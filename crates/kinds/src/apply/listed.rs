@@ -68,7 +68,7 @@ fn write_element<'o>(out: &'o mut String, (kind, text): (u8, &str)) -> &'o mut S
 pub fn intersects(text: &str, set: &Set) -> bool {
     fn look(from: &mut Cursor<'_>, set: &Set, found: &mut bool) -> Option<bool> {
         node(from, |from, key| {
-            let Some(theirs) = set.get(Element::split(&key)) else { return from.skip() };
+            let Some(theirs) = set.get(Element::split(&key)) else { return from.jump().map(drop) };
             let is_member = look(from, &theirs.below, found)?;
             *found |= is_member && theirs.is_member;
             // Nothing behind it matters.
@@ -94,7 +94,7 @@ pub fn changed(text: &str, minus: &Set, plus: &Set) -> String {
 /// Writes a node, each side with whether the node is its member. Tells whether anything is left of it: if not, what was written is to be dropped.
 fn change(out: &mut String, text: &str, minus: (bool, &Set), plus: (bool, &Set)) -> Option<bool> {
     let mut listed = Vec::new();
-    let was_member = node(&mut Cursor::new(text), |from, key| from.literal().map(|below| listed.push((key, below))))?;
+    let was_member = node(&mut Cursor::new(text), |from, key| from.jump().map(|below| listed.push((key, below))))?;
     // Upstream has an order of its own.
     listed.order_by(|(a, _), (b, _)| Element::split(a).cmp(&Element::split(b)));
     let is_member = was_member && !minus.0 || plus.0;

@@ -351,7 +351,7 @@ impl<'a> FieldManager<'a> {
             fields.remove(path);
         }
         if !self.part.owned.is_empty() {
-            *fields = fields.select(self.part.owned);
+            *fields = std::mem::take(fields).select(self.part.owned);
         }
     }
 

@@ -180,16 +180,16 @@ impl Set {
     }
 
     /// What is at the paths or below; `*` is any element.
-    pub fn select(&self, paths: &[&str]) -> Self {
+    pub fn select(self, paths: &[&str]) -> Self {
         let mut selected = Self::default();
-        for node in &self.0 {
+        for node in self.0 {
             let steps = paths.iter().map(|path| path.split_once('.').unwrap_or((path, "")));
             let below: Vec<&str> =
                 steps.filter(|(first, _)| *first == "*" || node.element.parts() == (b'f', first)).map(|(_, rest)| rest).collect();
             if below.contains(&"") {
-                selected.0.push(node.clone());
+                selected.0.push(node);
             } else if !below.is_empty() {
-                selected.attach(node.element.clone(), node.below.select(&below), false);
+                selected.attach(node.element, node.below.select(&below), false);
             }
         }
         selected

@@ -45,6 +45,15 @@ pub fn object_meta(info: &KindInfo, meta: &ObjectMeta, errors: &mut FieldErrors)
     finalizers(meta.finalizers.as_deref().unwrap_or_default(), is_narrow, &path.child("finalizers"), errors);
 }
 
+/// Whether all is the same that `object_meta` looks at.
+pub fn is_meta_as_valid_as(new: &ObjectMeta, old: &ObjectMeta) -> bool {
+    fn seen(meta: &ObjectMeta) -> impl PartialEq {
+        let names = (&meta.generate_name, &meta.name, &meta.namespace);
+        (names, meta.generation, &meta.labels, &meta.annotations, &meta.owner_references, &meta.finalizers)
+    }
+    seen(new) == seen(old)
+}
+
 fn namespace(info: &KindInfo, namespace: &str, path: &Path, errors: &mut FieldErrors) {
     match (info.is_namespaced(), namespace.is_empty()) {
         (true, true) => errors.required(path, ""),

@@ -39,7 +39,7 @@ use serde_json::Value;
 
 use crate::row::{Object, Row};
 
-pub use metadata::{object_meta, object_meta_update};
+pub use metadata::{is_meta_as_valid_as, object_meta, object_meta_update};
 
 /// All rules on a new object but those on its metadata.
 pub fn created(row: &dyn Row, object: &dyn Object, errors: &mut FieldErrors) {

@@ -1,5 +1,6 @@
 //! Objects of built-in types as Go would write them, straight from their parts: what `omit` makes of a value, without that value. Must give the same.
 
+mod aside;
 mod layout;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -8,6 +9,7 @@ use codec::text::{comma, write_key, write_name, write_text};
 use codec::{Fields, Slot, View, places};
 use jiff::Timestamp;
 
+pub use self::aside::Narrow;
 pub(crate) use self::layout::{Layout, Seen, Struct};
 use crate::apply::Owners;
 use crate::facts::{Shape, Special};
@@ -69,11 +71,19 @@ pub(crate) fn write(out: &mut String, seen: Seen<'_>, shape: Shape) {
 
 /// Whether the same would be stored of both, but for their owners. `None`: their parts are not known.
 pub fn are_same(one: &dyn Object, other: &dyn Object, schema: Option<Schema<'_>>) -> Option<bool> {
-    Some(same_structs(Struct::root(one, schema)?, Struct::root(other, schema)?))
+    let (one, other) = (Struct::root(one, schema)?, Struct::root(other, schema)?);
+    // Last: it is the largest, and most writes are to a status.
+    let spec = one.layout.about.place("spec").map_or(0, |at| 1 << at);
+    Some(same_fields(one, other, !spec) && same_fields(one, other, spec))
 }
 
 fn same_structs(one: Struct<'_>, other: Struct<'_>) -> bool {
-    places(one.places() | other.places()).all(|at| {
+    same_fields(one, other, u64::MAX)
+}
+
+/// Only those at these places.
+fn same_fields(one: Struct<'_>, other: Struct<'_>, only: u64) -> bool {
+    places((one.places() | other.places()) & only).all(|at| {
         let (this, that) = (one.field(at), other.field(at));
         match (one.below(at, this), other.below(at, that)) {
             (Some(this), Some(that)) => same_structs(this, that),

@@ -30,7 +30,7 @@ impl PodSecurity {
     }
 
     fn policies(&self, namespace: &str) -> Policies {
-        let labels = self.objects.labels::<Namespace>(None, namespace);
+        let labels = self.objects.labels::<Namespace>(None, namespace, policy::PREFIX);
         labels.map_or(self.defaults, |labels| Policies::of(&labels, self.defaults))
     }
 

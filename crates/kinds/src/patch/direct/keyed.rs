@@ -24,12 +24,13 @@ pub(super) struct Keyed<'j> {
 }
 
 impl<'j> Keyed<'j> {
+    /// `list` is known to be well-formed.
     pub fn of(field: &Field, now: Seen<'_>, list: &Merged<'j>) -> Option<Self> {
         let (Shape::List(shape), Some(name), false) = (field.shape, field.merge_key, field.strategy.retain_keys) else { return None };
         let read = |from: &Cursor<'j>| {
             let (mut items, mut replaces) = (Vec::new(), false);
             from.clone().items(|from| {
-                let (item, text) = (from.clone(), from.literal()?);
+                let (item, text) = (from.clone(), from.jump()?);
                 replaces |= text == REPLACE;
                 if text != REPLACE {
                     (items.len() < FEW && !has_directives(text)).then_some(())?;
@@ -64,7 +65,7 @@ impl<'j> Keyed<'j> {
 /// The key of an item of a patch.
 fn key_in<'j>(mut item: Cursor<'j>, name: &str) -> Option<Cow<'j, str>> {
     let mut key = None;
-    item.fields(|from, field| if field == name { from.text().map(|text| key = Some(text)) } else { from.skip() })?;
+    item.fields(|from, field| if field == name { from.text().map(|text| key = Some(text)) } else { from.jump().map(drop) })?;
     key.filter(|key| !key.is_empty())
 }
 

@@ -88,7 +88,10 @@ impl Kind for Pod {
     }
 
     fn prepare_status_update(&mut self, old: &Self) {
-        self.spec = old.spec.clone();
+        // It hardly ever differs, and a copy costs several times as much.
+        if self.spec != old.spec {
+            self.spec.clone_from(&old.spec);
+        }
         let status = self.status.get_or_insert_default();
         let old = old.status.as_ref();
         if status.qos_class.as_deref().unwrap_or_default().is_empty() {
