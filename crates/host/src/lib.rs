@@ -25,6 +25,7 @@ pub mod ruleset;
 pub mod scratch;
 mod sockets;
 pub mod systemd;
+pub mod turns;
 mod watch;
 
 pub use entries::{Entry, Words};

@@ -1,6 +1,5 @@
 //! Brings pod statuses to the API: coalesced, retried, never to a newer pod of the same name (pkg/kubelet/status/status_manager.go).
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -8,7 +7,7 @@ use api::core::v1::{ContainerStatus, Pod, PodStatus};
 use base::Order;
 use client::{Api, Client, Informer, WorkQueue};
 use codec::text::{comma, write_name, write_text};
-use codec::{Codec, Cursor};
+use codec::{Fields, Part, View};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
@@ -182,11 +181,12 @@ fn containers(statuses: &Option<Vec<ContainerStatus>>) -> impl Iterator<Item = C
 /// A strategic merge patch that makes the API's status the wanted one, whatever it is now, but keeps conditions of other writers. It is refused
 /// unless this field of the metadata has this value.
 pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, (field, value): (&str, &str)) -> Box<RawValue> {
-    let mut out = [r#"{"metadata":{""#, field, "\":"].concat();
+    let mut out = String::with_capacity(2048);
+    out.extend([r#"{"metadata":{""#, field, "\":"]);
     write_text(&mut out, value);
     out.push_str(r#"},"status":{"conditions":["#);
     let own = || wanted.conditions.iter().flatten().filter(|condition| is_own(condition));
-    own().for_each(|condition| comma(&mut out).push_str(&String::from_utf8_lossy(&condition.encode())));
+    own().for_each(|condition| condition.view().write(comma(&mut out)));
     let shown = base.iter().flat_map(|base| base.conditions.iter().flatten()).filter(|condition| is_own(condition));
     for over in shown.filter(|old| !own().any(|condition| condition.type_ == old.type_)) {
         comma(&mut out).push_str(r#"{"$patch":"delete","type":"#);
@@ -194,34 +194,27 @@ pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, (field, value)
         out.push('}');
     }
     out.push(']');
-    let (wanted, base) = (wanted.encode(), base.map(Codec::encode).unwrap_or_default());
-    let wanted = fields(&wanted);
-    for (name, value) in &wanted {
-        match (&**name, value.strip_prefix('[')) {
+    let wanted: &dyn Fields = wanted;
+    for name in wanted.names() {
+        match (name, wanted.get(name)) {
             ("conditions", _) => {}
             // These lists merge by their key; the marker replaces them.
-            ("podIPs" | "hostIPs", Some(items)) => {
+            ("podIPs" | "hostIPs", View::List(items)) => {
                 write_name(&mut out, name).push_str(r#"[{"$patch":"replace"}"#);
-                out.extend([if items == "]" { "" } else { "," }, items]);
+                (0..items.len()).for_each(|at| items.item(at).write(comma(&mut out)));
+                out.push(']');
             }
-            _ => write_name(&mut out, name).push_str(value),
+            (_, value) => value.write(write_name(&mut out, name)),
         }
     }
     // Controllers write the last two.
     let stay = ["conditions", "resourceClaimStatuses", "extendedResourceClaimStatus"];
-    for (name, _) in fields(&base) {
-        if !stay.contains(&&*name) && !wanted.iter().any(|(own, _)| *own == name) {
-            write_name(&mut out, &name).push_str("null");
+    for name in base.into_iter().flat_map(|base| (base as &dyn Fields).names()) {
+        if !stay.contains(&name) && matches!(wanted.get(name), View::None) {
+            write_name(&mut out, name).push_str("null");
         }
     }
     RawValue::from_string(out + "}}").expect("its parts are JSON")
-}
-
-/// The names in the JSON of an object, each with the JSON of its value.
-fn fields(json: &[u8]) -> Vec<(Cow<'_, str>, &str)> {
-    let mut fields = Vec::new();
-    Cursor::of(json).and_then(|mut from| from.fields(|from, name| from.literal().map(|value| fields.push((name, value)))));
-    fields
 }
 
 #[cfg(test)]

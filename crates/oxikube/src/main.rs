@@ -119,6 +119,10 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    if matches!(cli.command, Command::Component(component::Component::Hollow(_))) {
+        // Real nodes are other machines. These would take the processor from the API server at each of its answers.
+        host::turns::never_interrupt();
+    }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.on_thread_park(allocator::give_back_if_asked);
     let runtime = match runtime.enable_all().on_thread_start(allocator::start_keeping).on_thread_stop(allocator::stop_keeping).build() {

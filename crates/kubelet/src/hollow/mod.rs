@@ -1,6 +1,7 @@
 //! Simulated nodes for tests of scale: thousands in one process, whose pods go through the kubelet's own plans and statuses over a runtime that is not
 //! there. `pod` is one look at a pod, `pods` follows all of them, `nodes` registers the nodes and keeps their leases. The API remembers everything.
 
+mod heard;
 mod nodes;
 pub mod pod;
 mod pods;

@@ -119,7 +119,12 @@ impl Nodes {
                 tracing::warn!(node = self.fleet.name(number), "there is a node of this name that is not one of these; it is left alone");
                 Ok(())
             }
-            answer => answer.map(drop),
+            Err(error) => Err(error),
+            // As a kubelet, it takes its lease at once.
+            Ok(node) => {
+                self.write_lease(number, node.metadata.uid, Some(Lease::default())).await;
+                Ok(())
+            }
         }
     }
 
@@ -148,8 +153,13 @@ impl Nodes {
             (entry.lease.take(), entry.uid.clone())
         };
         // The lease belongs to the node object, which has to be there first.
-        let Some(uid) = uid else { return };
-        match lease::renew(&self.fleet.client, &self.fleet.name(number), LEASE_SECONDS, Some(uid), held).await {
+        if uid.is_some() {
+            self.write_lease(number, uid, held).await;
+        }
+    }
+
+    async fn write_lease(&self, number: u32, uid: Option<String>, held: Option<Lease>) {
+        match lease::renew(&self.fleet.client, &self.fleet.name(number), LEASE_SECONDS, uid, held).await {
             Ok(lease) => self.entries[number as usize].lock().lease = Some(lease),
             Err(error) => tracing::debug!(node = self.fleet.name(number), error = api_text(&error), "a lease cannot be renewed"),
         }

@@ -1,21 +1,24 @@
 //! All pods of the hollow nodes: what a look at one says is written to the API. Of a pod to which nothing happens only a revision is kept.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::core::v1::{ObjectReference, Pod};
+use api::core::v1::Pod;
 use client::meta::revision_of;
 use client::watch::{Step, follow};
 use client::{Api, EventType, Selection, WorkQueue};
+use codec::Codec;
+use hashbrown::HashMap;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 
+use super::heard::Heard;
 use super::pod::{Look, look};
 use super::{Fleet, POD_ADDRESSES};
 use crate::objects::{api_text, has_reason};
-use crate::pod::{api_status, name, namespace, spec, uid};
+use crate::pod::{api_status, name, namespace};
 use crate::status_manager::{delete, same, status_patch};
 
 /// Thousands of kubelets would write at once: with few the server would sync its log for few writes at a time.
@@ -30,10 +33,17 @@ struct Done {
     rests: bool,
 }
 
+/// What a look at a pod has come to.
+struct Settled {
+    revision: u64,
+    /// When to look again, and at what.
+    again: Option<(Duration, Arc<Heard>)>,
+}
+
 pub(super) struct Pods {
     fleet: Arc<Fleet>,
     /// By UID: pods that are to be looked at now or later.
-    waiting: Mutex<HashMap<String, Arc<Pod>>>,
+    waiting: Mutex<HashMap<String, Arc<Heard>>>,
     /// By the hash of the UID.
     done: Mutex<HashMap<u64, Done>>,
     addresses: Mutex<Addresses>,
@@ -49,7 +59,7 @@ impl Pods {
     }
 
     async fn follow(self: Arc<Self>, tasks: base::Tasks) {
-        let api: Api<Pod> = Api::all(self.fleet.client.clone());
+        let api: Api<Heard> = Api::all(self.fleet.client.clone());
         let mut workers = Some(tasks);
         // Those on other nodes come, too: there is no selector for a group of nodes.
         follow(&api, &Selection::new("spec.nodeName!=", ""), |step| {
@@ -67,16 +77,12 @@ impl Pods {
         .await;
     }
 
-    fn node(&self, pod: &Pod) -> Option<u32> {
-        self.fleet.number(spec(pod).node_name.as_deref()?)
-    }
-
-    fn step(&self, step: Step<Pod>) {
+    fn step(&self, step: Step<Heard>) {
         let is_listed = matches!(step, Step::Listed(_));
         match step {
             Step::Listed(pod) | Step::Applied(pod) => {
-                let Some(node) = self.node(&pod) else { return };
-                if let Some(address) = address_of(&pod) {
+                let Some(node) = self.fleet.number(&pod.node) else { return };
+                if let Some(address) = pod.address {
                     self.addresses.lock().keep(node, address);
                 }
                 match self.done(&pod) {
@@ -85,16 +91,16 @@ impl Pods {
                     Some(_) => return,
                     None => {}
                 }
-                let uid = uid(&pod).to_owned();
+                let uid = pod.uid().to_owned();
                 self.waiting.lock().insert(uid.clone(), pod);
                 self.queue.add(uid);
             }
             Step::Deleted(pod) => {
-                let Some(node) = self.node(&pod) else { return };
-                if let Some(address) = address_of(&pod) {
+                let Some(node) = self.fleet.number(&pod.node) else { return };
+                if let Some(address) = pod.address {
                     self.addresses.lock().give_back(node, address);
                 }
-                self.waiting.lock().remove(uid(&pod));
+                self.waiting.lock().remove(pod.uid());
                 self.done.lock().remove(&hash(&pod));
             }
             Step::Listing | Step::Complete | Step::Seen(_) => {}
@@ -102,7 +108,7 @@ impl Pods {
     }
 
     /// `None`: this state of it is news.
-    fn done(&self, pod: &Pod) -> Option<Done> {
+    fn done(&self, pod: &Heard) -> Option<Done> {
         self.done.lock().get(&hash(pod)).copied().filter(|done| done.revision >= revision_of(&pod.metadata))
     }
 
@@ -113,7 +119,7 @@ impl Pods {
                 match self.settle(&pod).await {
                     Ok(()) => self.queue.forget(&uid),
                     Err(error) => {
-                        tracing::warn!(pod = name(&pod), error = api_text(&error), "a hollow pod's status cannot be written, trying again");
+                        tracing::warn!(uid, error = api_text(&error), "a hollow pod's status cannot be written, trying again");
                         self.queue.add_rate_limited(uid.clone());
                     }
                 }
@@ -122,61 +128,59 @@ impl Pods {
         }
     }
 
-    async fn settle(&self, pod: &Arc<Pod>) -> Result<(), kube::Error> {
+    async fn settle(&self, heard: &Arc<Heard>) -> Result<(), kube::Error> {
         // The watch often brings a write of ours before its answer does.
-        let Some(node) = self.node(pod).filter(|_| !self.done(pod).is_some_and(|done| done.rests)) else {
-            self.forget(pod);
-            return Ok(());
+        let node = self.fleet.number(&heard.node).filter(|_| !self.done(heard).is_some_and(|done| done.rests));
+        let settled = match node {
+            Some(node) => self.carry_on(node, heard).await?,
+            None => None,
         };
-        let address = address_of(pod).unwrap_or_else(|| self.addresses.lock().take(node));
-        let found = look(pod, &Fleet::address(node).to_string(), &address.to_string(), base::clock::now());
-        let (mut newest, mut revision) = (pod.clone(), revision_of(&pod.metadata));
-        let again = found.as_ref().and_then(|look| look.again);
-        if let Some(look) = found.filter(|look| !same(api_status(pod), &look.status)) {
-            let written = self.write(pod, &look).await;
-            if matches!(written, Ok(None)) && address_of(pod).is_none() {
-                self.addresses.lock().give_back(node, address);
-            }
-            let Some(written) = written? else {
-                self.forget(pod);
-                return Ok(());
-            };
-            revision = written;
-            if again.is_some() {
-                let mut now = Pod { status: Some(look.status), ..Pod::clone(pod) };
-                now.metadata.resource_version = Some(written.to_string());
-                newest = Arc::new(now);
-            }
-            look.events.into_iter().for_each(|(reason, note, field)| self.tell(pod, reason, note, field));
-        }
-        if pod.metadata.deletion_timestamp.is_some() {
-            delete(&self.fleet.client, pod).await?;
-        }
-        let waiting = self.waiting.lock();
+        let mut waiting = self.waiting.lock();
         // One that is gone meanwhile is not there any more.
-        if waiting.contains_key(uid(pod)) {
-            self.done.lock().insert(hash(pod), Done { revision, rests: again.is_none() });
+        let Some(known) = waiting.get_mut(heard.uid()) else { return Ok(()) };
+        if let Some(Settled { revision, again }) = &settled {
+            self.done.lock().insert(hash(heard), Done { revision: *revision, rests: again.is_none() });
         }
-        drop(waiting);
-        match again {
-            Some(delay) => {
-                let mut waiting = self.waiting.lock();
-                // Something newer may have come meanwhile, and is in the queue.
-                if let Some(known) = waiting.get_mut(uid(pod)).filter(|known| Arc::ptr_eq(known, pod)) {
+        // Something newer may have come meanwhile, and is in the queue.
+        if Arc::ptr_eq(known, heard) {
+            match settled.and_then(|settled| settled.again) {
+                Some((delay, newest)) => {
                     *known = newest;
-                    self.queue.add_after(uid(pod).to_owned(), delay);
+                    self.queue.add_after(heard.uid().to_owned(), delay);
                 }
+                None => _ = waiting.remove(heard.uid()),
             }
-            None => self.forget(pod),
         }
         Ok(())
     }
 
-    fn forget(&self, pod: &Arc<Pod>) {
-        let mut waiting = self.waiting.lock();
-        if waiting.get(uid(pod)).is_some_and(|known| Arc::ptr_eq(known, pod)) {
-            waiting.remove(uid(pod));
+    /// Looks at a pod and writes what has become of it. `None`: it is gone or has changed.
+    async fn carry_on(&self, node: u32, heard: &Arc<Heard>) -> Result<Option<Settled>, kube::Error> {
+        let mut pod = heard.pod().map_err(kube::Error::SerdeError)?;
+        let address = heard.address.unwrap_or_else(|| self.addresses.lock().take(node));
+        let found = look(&pod, &Fleet::address(node).to_string(), &address.to_string(), base::clock::now());
+        let mut again = found.as_ref().and_then(|look| look.again).map(|delay| (delay, heard.clone()));
+        if let Some(look) = found.filter(|look| !same(api_status(&pod), &look.status)) {
+            let Some(written) = self.write(&pod, &look).await? else {
+                if heard.address.is_none() {
+                    self.addresses.lock().give_back(node, address);
+                }
+                return Ok(None);
+            };
+            let mut about = client::object_ref(&pod);
+            for (reason, note, field) in look.events {
+                about.field_path = Some(field);
+                self.fleet.recorder.event(&about, EventType::Normal, reason, "", note);
+            }
+            (pod.status, pod.metadata.resource_version) = (Some(look.status), Some(written.to_string()));
+            if let Some((_, newest)) = &mut again {
+                *newest = Arc::new(Heard::decode(&pod.encode()).map_err(kube::Error::SerdeError)?);
+            }
         }
+        if pod.metadata.deletion_timestamp.is_some() {
+            delete(&self.fleet.client, &pod).await?;
+        }
+        Ok(Some(Settled { revision: revision_of(&pod.metadata), again }))
     }
 
     /// Gives the pod's revision, unless it is gone or has changed.
@@ -191,19 +195,10 @@ impl Pods {
             Err(error) => Err(error),
         }
     }
-
-    fn tell(&self, pod: &Pod, reason: &str, note: String, field: String) {
-        let about = ObjectReference { field_path: Some(field), ..client::object_ref(pod) };
-        self.fleet.recorder.event(&about, EventType::Normal, reason, "", note);
-    }
 }
 
-fn hash(pod: &Pod) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(uid(pod))
-}
-
-fn address_of(pod: &Pod) -> Option<Ipv4Addr> {
-    api_status(pod).pod_ip.as_ref()?.parse().ok()
+fn hash(pod: &Heard) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(pod.uid())
 }
 
 /// For each node the last bytes of the addresses that its pods have.

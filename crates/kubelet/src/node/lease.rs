@@ -42,15 +42,15 @@ pub async fn run(context: Arc<Context>) {
     }
 }
 
-/// Writes the lease of the node anew; `held` is what the last call gave back, `uid` the node object's.
+/// Writes the lease of the node anew; `held` is what the last call gave back, or an empty one for a new node; `uid` is the node object's.
 pub async fn renew(client: &Client, name: &str, seconds: i32, uid: Option<String>, held: Option<Lease>) -> Result<Lease, kube::Error> {
     let api: Api<Lease> = Api::namespaced(client.clone(), NAMESPACE);
     let current = match held {
-        Some(lease) => Some(lease),
-        None => api.get_opt(name).await?,
+        Some(lease) => lease,
+        None => api.get_opt(name).await?.unwrap_or_default(),
     };
-    let is_new = current.is_none();
-    let (mut lease, params) = (filled(name, seconds, uid, current.unwrap_or_default()), PostParams::default());
+    let is_new = current.metadata.resource_version.is_none();
+    let (mut lease, params) = (filled(name, seconds, uid, current), PostParams::default());
     let written = if is_new { api.create_briefly(&params, &lease).await } else { api.replace_briefly(name, &params, &lease).await };
     match written {
         Ok(written) => lease.metadata.resource_version = Some(written.revision().to_string()),

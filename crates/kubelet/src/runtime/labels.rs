@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use api::core::v1::{Container, Pod};
+use codec::text::{write_name, write_text};
 use serde_json::json;
 
 pub const POD_NAME: &str = "io.kubernetes.pod.name";
@@ -77,10 +78,11 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: i3
 /// pkg/kubelet/container/helpers.go): FNV-1a over how Go prints the bytes of a JSON object with name and image. What else a container is made from
 /// either cannot change or is changed in place.
 pub fn container_hash(container: &Container) -> u32 {
-    let mut printed = b"([]uint8)[".to_vec();
+    let mut printed = Vec::with_capacity(1024);
+    printed.extend_from_slice(b"([]uint8)[");
     for byte in identity(container).bytes() {
-        printed.extend([100, 10, 1].into_iter().filter(|unit| byte >= *unit || *unit == 1).map(|unit| b'0' + byte / unit % 10));
-        printed.push(b' ');
+        let digits = [b'0' + byte / 100, b'0' + byte / 10 % 10, b'0' + byte % 10, b' '];
+        printed.extend_from_slice(&digits[usize::from(byte < 100) + usize::from(byte < 10)..]);
     }
     printed.pop();
     printed.push(b']');
@@ -95,7 +97,14 @@ pub fn is_made_from(hash: u32, container: &Container) -> bool {
 
 /// Name and image as Go's encoding/json writes them.
 fn identity(container: &Container) -> String {
-    let text = json!({"image": container.image.as_deref().unwrap_or_default(), "name": container.name}).to_string();
+    let mut text = String::with_capacity(256);
+    text.push('{');
+    write_text(write_name(&mut text, "image"), container.image.as_deref().unwrap_or_default());
+    write_text(write_name(&mut text, "name"), &container.name);
+    text.push('}');
+    if !text.contains(['&', '<', '>']) {
+        return text;
+    }
     text.replace('&', "\\u0026").replace('<', "\\u003c").replace('>', "\\u003e")
 }
 
