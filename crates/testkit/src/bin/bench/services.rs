@@ -142,6 +142,8 @@ pub fn policy(cluster: &Cluster) -> Result<()> {
     for _ in 0..ROUNDS {
         let mut talk = wait::until(Duration::from_secs(10), "the pod answers", || {
             let mut talk = TcpStream::connect((cluster.host.address(), 7007))?;
+            // Where the cut meets the pod's answer, this end would send nothing more, and so hear nothing, until it repeats its byte after 200 ms.
+            talk.set_nodelay(true)?;
             talk.set_read_timeout(Some(Duration::from_secs(1)))?;
             talk.write_all(b"x")?;
             talk.read_exact(&mut [0])?;
