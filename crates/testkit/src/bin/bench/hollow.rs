@@ -13,6 +13,7 @@ use testkit::{Cluster, wait};
 use crate::{Running, cpu_ticks, report, resident_kb};
 
 const NODES: usize = 5000;
+const REPLICAS: usize = 10_000;
 
 fn start(cluster: &Cluster, nodes: usize) -> Result<Running> {
     let mut command = cluster.oxikube("hollow");
@@ -41,15 +42,31 @@ fn fleet(cluster: &Cluster, nodes: usize) -> Result<Running> {
     Ok(hollow)
 }
 
+fn deploy(cluster: &Cluster, replicas: usize) -> Result<()> {
+    let started = wait::now();
+    cluster.kubectl(&["create", "deployment", "many", "--image=any/image", &format!("--replicas={replicas}")])?;
+    running(cluster, "many", replicas)?;
+    report(&format!("a Deployment of {replicas} replicas running"), started.elapsed().as_secs_f64(), "s", 5.0, false);
+    Ok(())
+}
+
+/// The Deployment of `run` alone, on five new clusters: that figure varies most.
+pub fn replicas(binary: &Path) -> Result<()> {
+    (0..5).try_for_each(|_| {
+        let cluster = Cluster::up(binary, "repli", 3, &[])?;
+        let hollow = fleet(&cluster, NODES)?;
+        deploy(&cluster, REPLICAS)?;
+        drop(hollow);
+        cluster.down().map(drop)
+    })
+}
+
 /// `part`: how many times smaller than the whole.
 pub fn run(binary: &Path, part: usize) -> Result<()> {
-    let (nodes, some, all) = (NODES / part, 10_000 / part, 30_000 / part);
+    let (nodes, all) = (NODES / part, 30_000 / part);
     let cluster = Cluster::up(binary, "hollo", 3, &[])?;
     let hollow = fleet(&cluster, nodes)?;
-    let started = wait::now();
-    cluster.kubectl(&["create", "deployment", "many", "--image=any/image", &format!("--replicas={some}")])?;
-    running(&cluster, "many", some)?;
-    report(&format!("a Deployment of {some} replicas running"), started.elapsed().as_secs_f64(), "s", 5.0, false);
+    deploy(&cluster, REPLICAS / part)?;
     cluster.kubectl(&["scale", "deployment", "many", &format!("--replicas={all}")])?;
     running(&cluster, "many", all)?;
     quiet(&cluster, &hollow, &format!("{nodes} nodes, {all} pods"))?;
