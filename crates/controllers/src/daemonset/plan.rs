@@ -130,15 +130,30 @@ fn pair<'a>(here: &[&'a Arc<KnownPod>], hash: &str) -> Option<Pair<'a>> {
 fn roll(snapshot: &Snapshot, by_node: &ByNode<'_>, now: Timestamp, plan: &mut Plan) {
     let (max_surge, max_unavailable) = limits(snapshot);
     let available = |pod: &KnownPod| pods::is_available(pod, min_ready(&snapshot.set), now);
-    let mut names: Vec<&str> =
-        snapshot.nodes.iter().filter(|node| belongs(&snapshot.set, node).1).filter_map(|node| node.metadata.name.as_deref()).collect();
-    names.sort_unstable();
-    let (mut unavailable, mut surging) = (0, 0);
-    let (mut broken, mut candidates, mut done) = (Vec::new(), Vec::new(), Vec::new());
-    for name in names {
+    let fitting = snapshot.nodes.iter().filter_map(|node| {
+        let (start, stay) = belongs(&snapshot.set, node);
+        node.metadata.name.as_deref().filter(|_| stay).map(|name| (name, start))
+    });
+    let mut nodes: Vec<(&str, bool)> = fitting.collect();
+    nodes.order();
+    let (mut unavailable, mut surging, mut serving, mut desired) = (0, 0, 0_usize, 0);
+    let (mut broken, mut candidates, mut done, mut stranded) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for (name, start) in nodes {
         let here = by_node.get(name).map(Vec::as_slice).unwrap_or_default();
-        match pair(here, &snapshot.hash) {
-            None | Some((None, None)) => unavailable += 1,
+        let running = pair(here, &snapshot.hash);
+        desired += usize::from(start);
+        serving += usize::from(running.and_then(|(new, old)| old.or(new)).is_some_and(|pod| available(pod)));
+        match running {
+            None => unavailable += 1,
+            // No pod is missed where none may start.
+            Some((None, None)) => unavailable += usize::from(start),
+            Some((None, Some(old))) if max_surge > 0 && !start => {
+                if available(old) {
+                    stranded.push(old)
+                } else {
+                    done.push(old)
+                }
+            }
             Some((Some(new), Some(old))) if max_surge > 0 => {
                 if available(new) {
                     done.push(old)
@@ -154,6 +169,8 @@ fn roll(snapshot: &Snapshot, by_node: &ByNode<'_>, now: Timestamp, plan: &mut Pl
     if max_surge > 0 {
         let room = max_surge.saturating_sub(surging);
         plan.delete.extend(done.into_iter().cloned());
+        // Surge promises that nothing is missing: a pod that gets no successor goes when the other nodes serve without it.
+        plan.delete.extend(stranded.into_iter().take(serving.saturating_sub(desired)).cloned());
         plan.create.extend(broken.iter().map(|(name, _)| (*name).to_owned()));
         plan.create.extend(candidates.iter().take(room).map(|(name, _)| (*name).to_owned()));
     } else {

@@ -100,3 +100,13 @@ fn status_counts() {
     assert_eq!(numbers, (3, 2, 1, 1));
     assert_eq!((status.number_available, status.number_unavailable, status.updated_number_scheduled), (Some(1), Some(2), Some(1)));
 }
+
+#[test]
+fn a_node_where_no_pod_may_start_does_not_hold_an_update_up() {
+    check(json!({}), &["a:NoSchedule", "b", "c"], &["b/old", "c/old"], &["delete b/old"]);
+    let surge = json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}});
+    let nodes = ["a:NoSchedule", "b"];
+    check(surge.clone(), &nodes, &["a/old", "b/old"], &["create b", "delete a/old"]);
+    check(surge.clone(), &nodes, &["a/old", "b/new:unready"], &[]);
+    check(surge, &nodes, &["a/old:unready", "b/new:unready"], &["delete a/old:unready"]);
+}
