@@ -34,7 +34,8 @@ type ByNode<'a> = HashMap<&'a str, Vec<&'a Arc<KnownPod>>>;
 
 fn by_node(snapshot: &Snapshot) -> ByNode<'_> {
     let mut nodes: ByNode<'_> = HashMap::new();
-    for pod in &snapshot.pods {
+    // A pod that has ended and is deleted only waits for a finalizer: its place is free.
+    for pod in snapshot.pods.iter().filter(|pod| !(pods::is_finished(pod) && pods::is_terminating(pod))) {
         nodes.entry(target_node(pod).unwrap_or_default()).or_default().push(pod);
     }
     nodes

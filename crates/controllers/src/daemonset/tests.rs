@@ -110,3 +110,10 @@ fn a_node_where_no_pod_may_start_does_not_hold_an_update_up() {
     check(surge.clone(), &nodes, &["a/old", "b/new:unready"], &[]);
     check(surge, &nodes, &["a/old:unready", "b/new:unready"], &["delete a/old:unready"]);
 }
+
+#[test]
+fn a_finished_pod_that_a_finalizer_holds_is_replaced() {
+    check(json!({}), &["a"], &["a/new:failed:deleting"], &["create a"]);
+    let status = status(&snapshot(json!({}), &["a"], &["a/old:failed:unready:deleting", "a/new"]), base::clock::now());
+    assert_eq!((status.number_ready, status.updated_number_scheduled), (1, Some(1)));
+}
