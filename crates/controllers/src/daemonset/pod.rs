@@ -28,6 +28,11 @@ fn daemon_tolerations(host_network: bool) -> Vec<Toleration> {
     all
 }
 
+fn is_same_but_for_time(one: &Toleration, other: &Toleration) -> bool {
+    (&one.key, &one.operator, &one.effect) == (&other.key, &other.operator, &other.effect)
+        && one.value.as_deref().unwrap_or_default() == other.value.as_deref().unwrap_or_default()
+}
+
 /// The pod for a node. The scheduler binds it: only the affinity names the node.
 pub fn new_pod(set: &DaemonSet, hash: &str, node: &str) -> Pod {
     let mut pod = template::pod(&template_of(set), client::owner_reference(set));
@@ -35,7 +40,13 @@ pub fn new_pod(set: &DaemonSet, hash: &str, node: &str) -> Pod {
     let spec = pod.spec.get_or_insert_default();
     let tolerations = spec.tolerations.get_or_insert_default();
     for toleration in daemon_tolerations(spec.host_network == Some(true)) {
-        if !tolerations.contains(&toleration) {
+        // One that differs only in its time would still have the daemon evicted.
+        let mut is_there = false;
+        for known in tolerations.iter_mut().filter(|known| is_same_but_for_time(known, &toleration)) {
+            known.toleration_seconds = None;
+            is_there = true;
+        }
+        if !is_there {
             tolerations.push(toleration);
         }
     }

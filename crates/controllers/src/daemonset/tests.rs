@@ -117,3 +117,16 @@ fn a_finished_pod_that_a_finalizer_holds_is_replaced() {
     let status = status(&snapshot(json!({}), &["a"], &["a/old:failed:unready:deleting", "a/new"]), base::clock::now());
     assert_eq!((status.number_ready, status.updated_number_scheduled), (1, Some(1)));
 }
+
+#[test]
+fn a_daemons_own_toleration_takes_the_place_of_one_with_a_time() {
+    let key = "node.kubernetes.io/not-ready";
+    let timed = json!([{"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}]);
+    let mut given = snapshot(json!({}), &["a"], &["a/new"]);
+    let template = Arc::make_mut(&mut given.set).spec.as_mut().unwrap().template.spec.as_mut().unwrap();
+    template.tolerations = serde_json::from_value(timed).unwrap();
+    let all = super::pod::new_pod(&given.set, "new", "a").spec.unwrap().tolerations.unwrap();
+    let times: Vec<_> = all.iter().filter(|one| one.key.as_deref() == Some(key)).map(|one| one.toleration_seconds).collect();
+    assert_eq!(times, [None]);
+    assert!(texts(&plan(&given, base::clock::now())).is_empty(), "only the hash says whether a pod is current");
+}
