@@ -1,6 +1,6 @@
 //! Readiness, availability and the order in which surplus pods go. Pure: callers pass the time.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,32 +79,23 @@ fn deletion_cost(pod: &KnownPod) -> i32 {
 /// Sorts pods so that those to delete come first (`ActivePodsWithRanks.Less` in pkg/controller/controller_utils.go). `rank` is how many related pods run
 /// on the pod's node.
 pub fn sort_for_deletion<P: AsRef<KnownPod>>(pods: &mut [P], rank: impl Fn(&KnownPod) -> usize, now: Timestamp) {
-    pods.order_by(|left, right| compare_for_deletion(left.as_ref(), right.as_ref(), &rank, now));
-}
-
-fn compare_for_deletion(left: &KnownPod, right: &KnownPod, rank: &impl Fn(&KnownPod) -> usize, now: Timestamp) -> Ordering {
-    let phase_order = |pod: &KnownPod| match phase(pod) {
-        "Pending" => 0,
-        "Unknown" => 1,
-        _ => 2,
-    };
-    let first = |pod: &KnownPod| (pod.node_name().is_some(), phase_order(pod), is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
-    first(left).cmp(&first(right)).then_with(|| {
-        let by_ready = match (is_ready(left) && is_ready(right), ready_since(left), ready_since(right)) {
-            (true, left_since, right_since) if left_since != right_since => by_age(left, right, left_since, right_since, now),
-            _ => Ordering::Equal,
+    // One key for each pod: upstream's comparison asks the uid in between for some pairs only, which is no total order, and Rust's sort may panic on that.
+    pods.order_by_cached_key(|pod| {
+        let pod: &KnownPod = pod.as_ref();
+        let progress: u8 = match phase(pod) {
+            "Pending" => 0,
+            "Unknown" => 1,
+            _ => 2,
         };
-        let created = |pod: &KnownPod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        by_ready.then_with(|| restarts(right).cmp(&restarts(left))).then_with(|| {
-            if created(left) == created(right) { Ordering::Equal } else { by_age(left, right, created(left), created(right), now) }
-        })
-    })
+        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let first = (pod.node_name().is_some(), progress, is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
+        (first, age_bucket(ready_since(pod), now), Reverse(restarts(pod)), age_bucket(created, now), pod.metadata.uid.clone())
+    });
 }
 
-/// The younger first, by powers of two of the age; the same power is decided by uid, which is random (KEP-2185). Unknown times count as the youngest.
-fn by_age(left: &KnownPod, right: &KnownPod, left_at: Option<Timestamp>, right_at: Option<Timestamp>, now: Timestamp) -> Ordering {
-    let rank = |at: Option<Timestamp>| at.map_or(0, |at| u64::try_from(seconds_between(at, now).max(1)).map_or(0, |age| age.ilog2() + 1));
-    rank(left_at).cmp(&rank(right_at)).then_with(|| left.metadata.uid.cmp(&right.metadata.uid))
+/// The power of two of an age; within one the uid decides, which is random (KEP-2185). Unknown times count as the youngest.
+fn age_bucket(at: Option<Timestamp>, now: Timestamp) -> u32 {
+    at.map_or(0, |at| seconds_between(at, now).max(1).ilog2() + 1)
 }
 
 #[cfg(test)]
@@ -169,6 +160,20 @@ mod tests {
             Given("a same age by uid", Some("n"), "Running", Some(1000), 0, 9, 0),
             Given("b same", Some("n"), "Running", Some(900), 0, 9, 0),
         );
+    }
+
+    #[test]
+    fn the_order_of_many_pods_is_total() {
+        let now = Timestamp::from_second(1_000_000).expect("in range");
+        // All in one bucket of age; some became ready in the same second, some not.
+        let numbered = |number: i32| {
+            let mut pod = pod(&Given("p", Some("n"), "Running", Some(600 + i64::from(number % 3)), number % 5, 900, 0));
+            Arc::make_mut(&mut pod).metadata.uid = Some(format!("{number:03}"));
+            pod
+        };
+        let mut pods: Vec<_> = (0..100).map(|number| numbered(number * 37 % 100)).collect();
+        sort_for_deletion(&mut pods, |_| 0, now);
+        assert!(pods.iter().map(|pod| (Reverse(restarts(pod)), &pod.metadata.uid)).is_sorted());
     }
 
     #[test]
