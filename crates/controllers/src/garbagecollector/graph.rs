@@ -34,6 +34,12 @@ pub struct Kind {
     pub kind: String,
 }
 
+impl Kind {
+    pub fn group(&self) -> &str {
+        self.api_version.split_once('/').map_or("", |(group, _)| group)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     pub uid: Uid,
@@ -108,11 +114,24 @@ impl Graph {
         gone.into_iter().flat_map(|uid| self.remove(kind, uid)).collect()
     }
 
-    /// The kind itself is gone from the API.
-    pub fn forget_kind(&mut self, kind: &Arc<Kind>) -> Vec<Look> {
-        self.begin_list(kind);
-        let looks = self.end_list(kind);
-        self.existing.remove(kind);
+    /// The kind is no longer watched. `heir` is the same kind at another version, whose first list is still to come and tells what is gone.
+    pub fn forget_kind(&mut self, kind: &Arc<Kind>, heir: Option<&Arc<Kind>>) -> Vec<Look> {
+        self.listing.remove(kind);
+        let uids = self.existing.remove(kind).unwrap_or_default();
+        let mut looks = Vec::new();
+        if let Some(heir) = heir {
+            self.existing.insert(heir.clone(), uids);
+            return looks;
+        }
+        // The kind may come back with its objects: owners stay as references, or their dependents would never be linked to them again.
+        for uid in uids {
+            let Some(node) = self.nodes.get_mut(&uid) else { continue };
+            let owners = std::mem::take(&mut node.owners);
+            (node.being_deleted, node.waits_for_dependents, node.orphans, node.is_virtual) = (false, false, false, true);
+            self.link(uid, "", &owners, &[], &mut looks);
+            self.shrink(uid);
+            looks.extend(self.nodes.contains_key(&uid).then_some(Look::Delete(uid)));
+        }
         looks
     }
 
@@ -345,6 +364,43 @@ mod tests {
         world.0.begin_list(&kind);
         world.apply("child", &["owner"], None);
         assert_eq!(world.0.end_list(&kind), [delete("child")]);
+    }
+
+    /// An owner with a dependent of another kind.
+    fn family() -> (World, Arc<Kind>) {
+        let mut world = World::new();
+        let things = world.1.clone();
+        world.apply("owner", &[], None);
+        world.1 = world.0.kind("v1", "Other");
+        world.apply("child", &["owner"], None);
+        world.1 = things.clone();
+        (world, things)
+    }
+
+    #[test]
+    fn links_outlast_a_change_of_the_version() {
+        for is_listed in [true, false] {
+            let (mut world, old) = family();
+            let new = world.0.kind("v2", "Thing");
+            assert_eq!(world.0.forget_kind(&old, Some(&new)), []);
+            world.1 = new.clone();
+            world.0.begin_list(&new);
+            if is_listed {
+                world.apply("owner", &[], None);
+                assert_eq!(world.0.end_list(&new), []);
+                assert_eq!(world.remove("owner"), [delete("child")]);
+            } else {
+                assert_eq!(world.0.end_list(&new), [delete("child")]);
+            }
+        }
+    }
+
+    #[test]
+    fn links_outlast_the_absence_of_a_kind() {
+        let (mut world, kind) = family();
+        assert_eq!(world.0.forget_kind(&kind, None), [delete("owner")]);
+        world.apply("owner", &[], None);
+        assert_eq!(world.remove("owner"), [delete("child")]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A metadata watch per deletable resource, feeding the graph; follows what discovery says. Pods and nodes come from the caches of the other controllers.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,8 +101,7 @@ impl Monitors {
 
     /// The resource of a kind; the version need not be the preferred one.
     pub fn resource(&self, kind: &Kind) -> Option<Resource> {
-        let group = kind.api_version.split_once('/').map_or("", |(group, _)| group);
-        self.resources.lock().get(&(group.to_owned(), kind.kind.clone())).cloned()
+        self.resources.lock().get(&(kind.group().to_owned(), kind.kind.clone())).cloned()
     }
 
     /// Follows discovery for ever.
@@ -148,20 +147,25 @@ impl Monitors {
 
     fn follow_discovery(self: &Arc<Self>, resources: Vec<Resource>, tasks: &Tasks) {
         let mut running = self.running.lock();
-        let mut wanted = HashSet::new();
-        for resource in resources.iter().filter(|resource| is_monitored(resource)) {
-            let kind = self.graph.lock().kind(&resource.api.api_version, &resource.api.kind);
-            wanted.insert(kind.clone());
-            running.entry(kind.clone()).or_insert_with(|| self.start(kind, resource, tasks));
-        }
-        let gone: Vec<Arc<Kind>> = running.keys().filter(|kind| !wanted.contains(*kind)).cloned().collect();
+        let kind_of = |resource: &Resource| self.graph.lock().kind(&resource.api.api_version, &resource.api.kind);
+        let wanted: Vec<_> =
+            resources.iter().filter(|resource| is_monitored(resource)).map(|resource| (kind_of(resource), resource)).collect();
+        let gone: Vec<Arc<Kind>> = running.keys().filter(|kind| !wanted.iter().any(|(other, _)| other == *kind)).cloned().collect();
+        let mut looks = Vec::new();
+        // Before the new watches begin, whose lists must find what they inherit.
         for kind in gone {
             running.remove(&kind);
-            let looks = self.graph.lock().forget_kind(&kind);
-            self.look(looks);
+            let mut new = wanted.iter().map(|(other, _)| other).filter(|other| !running.contains_key(*other));
+            let heir = new.find(|other| other.kind == kind.kind && other.group() == kind.group());
+            looks.extend(self.graph.lock().forget_kind(&kind, heir));
+        }
+        for (kind, resource) in wanted {
+            running.entry(kind.clone()).or_insert_with(|| self.start(kind, resource, tasks));
         }
         *self.resources.lock() =
             resources.into_iter().map(|resource| ((resource.api.group.clone(), resource.api.kind.clone()), resource)).collect();
+        // Not earlier: asked for at a path that is no longer served, an owner would seem deleted.
+        self.look(looks);
     }
 
     fn start(self: &Arc<Self>, kind: Arc<Kind>, resource: &Resource, tasks: &Tasks) -> Monitor {
