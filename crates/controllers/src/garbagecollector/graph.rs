@@ -2,6 +2,7 @@
 //!
 //! Small on purpose: of an object without owners, dependents and deletion finalizers only its uid is kept.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
@@ -9,6 +10,8 @@ use hashbrown::{HashMap, HashSet};
 
 pub const FOREGROUND: &str = "foregroundDeletion";
 pub const ORPHAN: &str = "orphan";
+/// How many deleted owners are remembered.
+const REMEMBERED: usize = 8192;
 
 /// A uid as 128 bits: the number itself when it is a UUID, else a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -81,6 +84,8 @@ pub struct Graph {
     /// While a list of a kind runs: what it has named.
     listing: HashMap<Arc<Kind>, HashSet<Uid>>,
     kinds: HashSet<Arc<Kind>>,
+    /// The last owners that were seen deleted, the oldest first: when their kind has gone too, the server cannot be asked about them.
+    deleted: VecDeque<Uid>,
 }
 
 impl Graph {
@@ -96,6 +101,10 @@ impl Graph {
 
     pub fn node(&self, uid: Uid) -> Option<&Node> {
         self.nodes.get(&uid).map(Box::as_ref)
+    }
+
+    pub fn was_deleted(&self, uid: Uid) -> bool {
+        self.deleted.contains(&uid)
     }
 
     /// Nodes, and all known objects.
@@ -226,6 +235,13 @@ impl Graph {
             uids.remove(&uid);
         }
         let Some(node) = self.nodes.remove(&uid) else { return Vec::new() };
+        // A mere reference may have been looked for in the wrong place.
+        if !node.is_virtual && !node.dependents.is_empty() {
+            if self.deleted.len() == REMEMBERED {
+                self.deleted.pop_front();
+            }
+            self.deleted.push_back(uid);
+        }
         let mut looks: Vec<Look> = node.dependents.iter().map(|&dependent| Look::Delete(dependent)).collect();
         for owner in &node.owners {
             if let Some(owner_node) = self.nodes.get_mut(&owner.uid) {
@@ -401,6 +417,24 @@ mod tests {
         assert_eq!(world.0.forget_kind(&kind, None), [delete("owner")]);
         world.apply("owner", &[], None);
         assert_eq!(world.remove("owner"), [delete("child")]);
+    }
+
+    #[test]
+    fn only_the_last_owners_that_were_seen_deleted_are_remembered() {
+        let (mut world, kind) = family();
+        let owner = Uid::of("owner");
+        world.0.forget_kind(&kind, None);
+        assert!(!world.0.was_deleted(owner), "out of sight is not deleted");
+        world.apply("owner", &[], None);
+        world.remove("owner");
+        world.0.forget_kind(&kind, None);
+        assert!(world.0.was_deleted(owner));
+        for name in (0..REMEMBERED).map(|number| number.to_string()) {
+            world.apply(&name, &[], None);
+            world.apply("other", &[name.as_str()], None);
+            world.remove(&name);
+        }
+        assert!(!world.0.was_deleted(owner) && world.0.was_deleted(Uid::of("0")));
     }
 
     #[test]

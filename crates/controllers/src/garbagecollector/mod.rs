@@ -59,6 +59,9 @@ impl GarbageCollector {
 
     /// The object as it is now, if it still is the one with this uid.
     async fn latest(&self, uid: Uid, kind: &Kind, namespace: &str, name: &str) -> Result<Option<ObjectMeta>> {
+        if self.monitors.went_with_its_kind(kind, uid) {
+            return Ok(None);
+        }
         let (api, namespaced) = self.api(kind, namespace)?;
         if namespaced && namespace.is_empty() {
             return Ok(None);
@@ -113,13 +116,14 @@ impl GarbageCollector {
         let mut owners = Owners::default();
         for reference in references {
             let kind = Kind { api_version: reference.api_version.clone(), kind: reference.kind.clone() };
-            if namespace.is_empty() && self.api(&kind, namespace)?.1 {
+            let uid = Uid::of(&reference.uid);
+            if namespace.is_empty() && !self.monitors.went_with_its_kind(&kind, uid) && self.api(&kind, namespace)?.1 {
                 // The reference cannot be followed: a cluster-scoped object has no namespace to look in. Deleting would be a guess.
                 tracing::warn!(owner = reference.name, kind = reference.kind, "a cluster-scoped object names a namespaced owner");
                 owners.solid.push(reference.clone());
                 continue;
             }
-            match self.latest(Uid::of(&reference.uid), &kind, namespace, &reference.name).await? {
+            match self.latest(uid, &kind, namespace, &reference.name).await? {
                 None => owners.dangling.push(reference.clone()),
                 Some(owner) if owner.deletion_timestamp.is_some() && has(&owner, FOREGROUND) => owners.waiting.push(reference.clone()),
                 Some(_) => owners.solid.push(reference.clone()),

@@ -99,6 +99,11 @@ impl Monitors {
         graph.remove(&kind, uid)
     }
 
+    /// An owner that was seen deleted and cannot be asked for any more, as after the deletion of its CustomResourceDefinition.
+    pub fn went_with_its_kind(&self, kind: &Kind, uid: Uid) -> bool {
+        self.resource(kind).is_none() && self.graph.lock().was_deleted(uid)
+    }
+
     /// The resource of a kind; the version need not be the preferred one.
     pub fn resource(&self, kind: &Kind) -> Option<Resource> {
         self.resources.lock().get(&(kind.group().to_owned(), kind.kind.clone())).cloned()
