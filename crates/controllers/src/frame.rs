@@ -101,6 +101,11 @@ pub trait Controller: Send + Sync + 'static {
     fn synced(&self) -> impl Future<Output = ()> + Send;
 
     fn reconcile(&self, key: &Self::Key) -> impl Future<Output = Result<Next>> + Send;
+
+    /// After a failure the key comes again within this time, however long the delays have grown.
+    fn retry_within(&self, _key: &Self::Key) -> Option<Duration> {
+        None
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -144,6 +149,8 @@ trait AnyController<K>: Send + Sync {
     fn filled(&self) -> Boxed<'_, ()>;
 
     fn look<'a>(&'a self, key: &'a K) -> Boxed<'a, Result<Next>>;
+
+    fn longest_delay(&self, key: &K) -> Option<Duration>;
 }
 
 impl<C: Controller> AnyController<C::Key> for C {
@@ -157,6 +164,10 @@ impl<C: Controller> AnyController<C::Key> for C {
 
     fn look<'a>(&'a self, key: &'a C::Key) -> Boxed<'a, Result<Next>> {
         Box::pin(self.reconcile(key))
+    }
+
+    fn longest_delay(&self, key: &C::Key) -> Option<Duration> {
+        self.retry_within(key)
     }
 }
 
@@ -209,6 +220,10 @@ impl<K: Clone + Eq + Hash + fmt::Display + fmt::Debug + Send + Sync + 'static> L
                 }
                 self.metrics.retries.get_or_create(name).inc();
                 self.queue.add_rate_limited(key.clone());
+                // Of two delays the queue keeps the shorter.
+                if let Some(delay) = self.controller.longest_delay(key) {
+                    self.queue.add_after(key.clone(), delay);
+                }
             }
         }
         self.queue.done_after(key, rest);
@@ -254,6 +269,41 @@ mod tests {
         run(Flaky { runs: runs.clone() }, 2, &tasks, &Metrics::new(&mut Registry::default()));
         tokio::time::sleep(Duration::from_secs(600)).await;
         assert_eq!(runs.load(Ordering::SeqCst), 4);
+        tasks.stop();
+        tasks.join().await;
+    }
+
+    struct Failing(Arc<AtomicU32>);
+
+    impl Controller for Failing {
+        type Key = String;
+
+        fn name(&self) -> &'static str {
+            "failing"
+        }
+
+        fn watch(&self, queue: &WorkQueue<String>) {
+            queue.add("key".into());
+        }
+
+        async fn synced(&self) {}
+
+        async fn reconcile(&self, _: &String) -> Result<Next> {
+            self.0.fetch_add(1, Ordering::SeqCst);
+            Err(Error::Retry("never".into()))
+        }
+
+        fn retry_within(&self, _: &String) -> Option<Duration> {
+            Some(Duration::from_secs(60))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_controller_limits_the_delay_after_failures() {
+        let (runs, tasks) = (Arc::new(AtomicU32::new(0)), Tasks::new());
+        run(Failing(runs.clone()), 1, &tasks, &Metrics::new(&mut Registry::default()));
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert!((60..80).contains(&runs.load(Ordering::SeqCst)), "{runs:?}");
         tasks.stop();
         tasks.join().await;
     }

@@ -15,6 +15,7 @@ use client::known::KnownPod;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::batch::v1::{Job, JobSpec, JobStatus};
 use api::meta::v1::OwnerReference;
@@ -328,6 +329,14 @@ impl Controller for JobController {
             },
             Key::Orphan(key) => self.reconcile_orphan(key).await,
         }
+    }
+
+    fn retry_within(&self, key: &Key) -> Option<Duration> {
+        let job = match key {
+            Key::Job(key) => self.jobs.get_key(key),
+            Key::Orphan(_) => None,
+        };
+        Some(plan::retry_within(job.as_deref(), base::clock::now()))
     }
 }
 

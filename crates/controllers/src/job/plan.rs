@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::batch::v1::JobCondition;
+use api::batch::v1::{Job, JobCondition};
 use api::meta::v1::Time;
 use client::known::KnownPod;
 use jiff::Timestamp;
@@ -17,6 +17,8 @@ use crate::common::pods;
 
 /// Pods created or deleted in one go (`MaxPodCreateDeletePerSync`).
 const BURST: usize = 500;
+/// The longest delay after a failed reconcile (`MaxJobApiBackOff`).
+const MAX_RETRY: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Plan {
@@ -43,7 +45,7 @@ pub fn plan(view: &View, now: Timestamp) -> Plan {
         return Plan { end: Some(end), delete: view.active.clone(), count_deleted: true, ..Plan::default() };
     }
     let mut plan = if view.job.metadata.deletion_timestamp.is_none() { manage(view, now) } else { Plan::default() };
-    plan.wait = plan.wait.into_iter().chain(deadline(view, now)).min();
+    plan.wait = plan.wait.into_iter().chain(deadline(view.job, now)).min();
     plan
 }
 
@@ -80,7 +82,7 @@ fn failure_cause(view: &View, now: Timestamp) -> Option<(&'static str, String)> 
     if view.failed > limit || restarts_reach(view, limit) {
         return Some(("BackoffLimitExceeded", "Job has reached the specified backoff limit".into()));
     }
-    if deadline(view, now).is_some_and(|left| left.is_zero()) {
+    if deadline(view.job, now).is_some_and(|left| left.is_zero()) {
         return Some(("DeadlineExceeded", "Job was active longer than specified deadline".into()));
     }
     let indexed = view.indexed.as_ref()?;
@@ -104,10 +106,15 @@ fn restarts_reach(view: &View, limit: i32) -> bool {
     restarts >= limit.max(1)
 }
 
+/// When to try again at the latest after a failed reconcile. A deadline that is over does not count: the tries would have no pause.
+pub fn retry_within(job: Option<&Job>, now: Timestamp) -> Duration {
+    job.and_then(|job| deadline(job, now)).filter(|left| !left.is_zero()).map_or(MAX_RETRY, |left| left.min(MAX_RETRY))
+}
+
 /// What is left of `activeDeadlineSeconds`.
-fn deadline(view: &View, now: Timestamp) -> Option<Duration> {
-    let allowed = view.spec.active_deadline_seconds.filter(|_| !view.is_suspended())?;
-    let start = view.job.status.as_ref().and_then(|status| status.start_time.as_ref()).map_or(now, |time| time.0);
+fn deadline(job: &Job, now: Timestamp) -> Option<Duration> {
+    let allowed = job.spec.as_ref().filter(|spec| spec.suspend != Some(true))?.active_deadline_seconds?;
+    let start = job.status.as_ref().and_then(|status| status.start_time.as_ref()).map_or(now, |time| time.0);
     let passed = Duration::try_from(now.duration_since(start)).unwrap_or_default();
     Some(Duration::from_secs(u64::try_from(allowed).unwrap_or(0)).saturating_sub(passed))
 }

@@ -385,3 +385,13 @@ fn ignored_failures_do_not_count() {
     cluster.step();
     assert_eq!((cluster.counts(), cluster.conditions()[1].as_str()), ([0, 0, 1], "Failed BackoffLimitExceeded"));
 }
+
+#[test]
+fn a_failure_is_tried_again_within_a_minute_and_at_the_deadline() {
+    let mut cluster = Cluster::new(json!({"activeDeadlineSeconds": 100}));
+    cluster.step();
+    for (passed, wait) in [(0, 60), (90, 10), (10, 60)] {
+        cluster.pass(passed);
+        assert_eq!(plan::retry_within(Some(&cluster.job), cluster.now).as_secs(), wait);
+    }
+}
