@@ -169,7 +169,9 @@ async fn external(client: &Client, namespace: &str, metric: &MetricIdentifier) -
     const EXTERNAL: &str = "external.metrics.k8s.io";
     let selector = selector_text(metric)?;
     let mark = if selector.is_empty() { "" } else { "?labelSelector=" };
-    let path = format!("/apis/{EXTERNAL}/v1beta1/namespaces/{namespace}/{}{mark}{}", encoded(&metric.name), encoded(&selector));
+    // To client-go the name is that of a resource, which it writes in lower case. Adapters count on that.
+    let name = encoded(&metric.name.to_lowercase());
+    let path = format!("/apis/{EXTERNAL}/v1beta1/namespaces/{namespace}/{name}{mark}{}", encoded(&selector));
     let list = get(client, &path, &format!("{}.{EXTERNAL}", metric.name)).await;
     let list = list.map_err(|cause| format!("unable to fetch metrics from external metrics API: {cause}"))?;
     Ok(Values::Total(items(list, "external")?.iter().fold(0, |sum, item| milli(&item["value"]).saturating_add(sum))))
@@ -245,5 +247,13 @@ mod tests {
     fn nothing_is_an_error() {
         assert_eq!(items(json!({"items": []}), "external").unwrap_err(), "no metrics returned from external metrics API");
         assert_eq!(items(json!({"items": null}), "resource").unwrap_err(), "no metrics returned from resource metrics API");
+    }
+
+    #[tokio::test]
+    async fn an_external_metric_is_asked_for_in_lower_case() {
+        let spec = json!({"type": "External", "external": {"metric": {"name": "SQS|Visible", "selector": {"matchLabels": {"Name": "A"}}},
+            "target": {"type": "Value", "value": "5"}}});
+        let (_, requests) = asked(spec, &[json!({"items": [{"value": "1"}]})]).await;
+        assert_eq!(requests, ["GET /apis/external.metrics.k8s.io/v1beta1/namespaces/n/sqs%7Cvisible?labelSelector=Name%3DA"]);
     }
 }
