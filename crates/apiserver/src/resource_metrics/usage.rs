@@ -59,12 +59,11 @@ impl Usage {
         self.seen.lock().nodes.get(name)?.node?.used()
     }
 
-    /// By container. `None`: nothing is known of the pod yet.
+    /// By container. `None` until all of them are known: an autoscaler would take a part of the pod for the whole.
     pub fn pod(&self, node: &str, pod: &PodName) -> Option<Vec<(String, Used)>> {
         let seen = self.seen.lock();
         let containers = seen.nodes.get(node)?.pods.get(pod)?;
-        let used: Vec<(String, Used)> = containers.iter().filter_map(|(name, track)| Some((name.clone(), track.used()?))).collect();
-        Some(used).filter(|used| !used.is_empty())
+        containers.iter().map(|(name, track)| Some((name.clone(), track.used()?))).collect()
     }
 
     /// Whether to stop. What was seen is forgotten then: it would be old when it is wanted again.
@@ -162,5 +161,21 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         assert!(usage.is_idle());
         assert_eq!((usage.seen.lock().nodes.len(), *usage.rounds.borrow()), (0, 0), "what is old is not told later");
+    }
+
+    #[test]
+    fn a_pod_is_told_whole_or_not_at_all() {
+        let usage = Usage::default();
+        let look = |at_ms: i64, containers: &[&str]| {
+            let samples = |container: &&str| {
+                let of = format!("{{container=\"{container}\",namespace=\"n\",pod=\"p\"}}");
+                format!("container_cpu_usage_seconds_total{of} 1\ncontainer_memory_working_set_bytes{of} 2\n")
+            };
+            usage.take("node", Ok(points::parse(&containers.iter().map(samples).collect::<String>(), at_ms)));
+            usage.pod("node", &("n".into(), "p".into())).map(|used| used.len())
+        };
+        assert_eq!(look(15_000, &["a"]), None);
+        assert_eq!(look(30_000, &["a", "b"]), None, "there is one point of b");
+        assert_eq!(look(45_000, &["a", "b"]), Some(2));
     }
 }
