@@ -12,7 +12,7 @@ use crate::pod::sandbox_config::log_directory;
 use crate::pod::uid;
 
 /// How full one file system is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
     /// The device's number: two folders of one file system have the same.
     pub device: u64,

@@ -69,7 +69,7 @@ pub fn labels(pairs: &[(&str, &str)]) -> String {
 }
 
 /// `/metrics`: the kubelet itself, and the volumes that pods have claimed. For a thread that may block.
-pub fn own(context: &Context, workers: &Workers) -> String {
+pub fn own(context: &Context, workers: &Workers, claimed: &[VolumeUse]) -> String {
     let mut out = String::new();
     let all = workers.all();
     let with_sandbox = all.iter().filter(|shared| shared.runtime().ready_sandbox().is_some()).count();
@@ -114,8 +114,7 @@ pub fn own(context: &Context, workers: &Workers) -> String {
     family(&mut out, "volume_manager_total_volumes", "gauge", "Number of volumes in Volume Manager", &volumes_of(context, &all));
     out.push_str(&client::metrics::text());
     out.push_str(&base::process::text());
-    let claimed: Vec<VolumeUse> = all.iter().flat_map(|shared| volumes::of_pod(&shared.pod(), &shared.runtime())).collect();
-    volumes::metrics(&claimed, &mut out);
+    volumes::metrics(claimed, &mut out);
     out
 }
 

@@ -152,14 +152,14 @@ impl Routes {
     async fn metrics(&self, which: &[&str]) -> Response<Body> {
         let body = match which {
             [] => {
-                let (context, workers) = (self.context.clone(), self.workers.clone());
-                Ok(beside(move || metrics::own(&context, &workers)).await)
+                let (context, workers, stats) = (self.context.clone(), self.workers.clone(), self.stats.clone());
+                Ok(beside(move || metrics::own(&context, &workers, &stats.claimed())).await)
             }
             ["resource"] => {
                 let summary = self.stats.resources().await;
                 Ok(metrics::resource(summary.as_ref().map_err(String::as_str)))
             }
-            ["cadvisor"] => match self.stats.summary().await {
+            ["cadvisor"] => match self.stats.resources_and_links().await {
                 Ok(summary) => {
                     let context = self.context.clone();
                     Ok(beside(move || {

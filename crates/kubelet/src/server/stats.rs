@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::counters::{self, Groups, Link, links};
-use super::volumes;
+use super::volumes::{self, Gauges, VolumeUse};
 use crate::beside;
 use crate::context::Context;
 use crate::disks::{Disk, Disks};
@@ -89,6 +89,7 @@ pub struct Stats {
     context: Arc<Context>,
     workers: Workers,
     looks: Arc<Mutex<HashMap<String, Look>>>,
+    gauges: Arc<Gauges>,
 }
 
 fn time(at: jiff::Timestamp) -> String {
@@ -120,20 +121,32 @@ fn network(links: &[Link], now: jiff::Timestamp) -> Option<Value> {
 
 impl Stats {
     pub fn new(context: Arc<Context>, workers: Workers) -> Self {
-        Self { context, workers, looks: Arc::default() }
+        Self { context, workers, looks: Arc::default(), gauges: Arc::default() }
     }
 
     pub async fn summary(&self) -> Result<Summary, String> {
         let disks = Disks::measure(&self.context).await?;
-        self.measure(Some(disks)).await
+        self.measure(Some(disks), true).await
     }
 
     /// CPU and memory alone: this is asked for every few seconds.
     pub async fn resources(&self) -> Result<Summary, String> {
-        self.measure(None).await
+        self.measure(None, false).await
     }
 
-    async fn measure(&self, disks: Option<Disks>) -> Result<Summary, String> {
+    /// What `/metrics/cadvisor` needs: no file system is asked.
+    pub async fn resources_and_links(&self) -> Result<Summary, String> {
+        self.measure(None, true).await
+    }
+
+    /// How full the claims of all pods are. For a thread that may block.
+    pub fn claimed(&self) -> Vec<VolumeUse> {
+        let all = self.workers.all();
+        let volumes = all.iter().flat_map(|shared| volumes::of_pod(&shared.pod(), &shared.runtime())).collect();
+        self.gauges.measure(volumes, Disk::of)
+    }
+
+    async fn measure(&self, disks: Option<Disks>, with_links: bool) -> Result<Summary, String> {
         let stats = self.context.cri.container_stats().await.map_err(|error| error.to_string())?;
         let mut by_pod: HashMap<String, Vec<pb::ContainerStats>> = HashMap::new();
         // Of one that has ended the runtime knows its disk only.
@@ -143,13 +156,14 @@ impl Stats {
         }
         let this = self.clone();
         beside(move || {
+            let claimed = if disks.is_some() { this.claimed() } else { Vec::new() };
             let now = base::clock::now();
-            let links = if disks.is_some() { links("/proc/self/net/dev") } else { Vec::new() };
+            let links = if with_links { links("/proc/self/net/dev") } else { Vec::new() };
             let node = this.node(now, disks.as_ref(), &links)?;
-            let groups = Groups::default();
+            let groups = with_links.then(Groups::default);
             let pod = |shared: &Arc<Shared>| {
                 let stats = by_pod.get(uid(&shared.pod()))?;
-                Some(this.pod(shared, stats, disks.as_ref(), &groups))
+                Some(this.pod(shared, stats, disks.as_ref(), groups.as_ref(), &claimed))
             };
             let pods = this.workers.all().iter().filter_map(pod).collect();
             this.looks.lock().retain(|_, (at, ..)| nanos(now) - *at < KEPT_NS);
@@ -181,7 +195,15 @@ impl Stats {
         Ok(node)
     }
 
-    fn pod(&self, shared: &Shared, stats: &[pb::ContainerStats], disks: Option<&Disks>, groups: &Groups) -> PodUse {
+    /// `groups` is there if the links are wanted.
+    fn pod(
+        &self,
+        shared: &Shared,
+        stats: &[pb::ContainerStats],
+        disks: Option<&Disks>,
+        groups: Option<&Groups>,
+        claimed: &[VolumeUse],
+    ) -> PodUse {
         let pod = shared.pod();
         let now = base::clock::now();
         let runtime = shared.runtime();
@@ -189,9 +211,9 @@ impl Stats {
         let group = self.context.cgroups.pod_parent(&pod);
         let start = self.context.statuses.get(uid(&pod)).and_then(|status| status.start_time);
         // In the network of the host all links are the host's.
-        let has_own_links = disks.is_some() && runtime.ready_sandbox().is_some_and(|sandbox| !sandbox.host_network);
-        let links = if has_own_links { groups.links_of_pod(&group) } else { Vec::new() };
-        let volumes = if disks.is_some() { volumes::of_pod(&pod, &runtime) } else { Vec::new() };
+        let has_own_links = runtime.ready_sandbox().is_some_and(|sandbox| !sandbox.host_network);
+        let links = groups.filter(|_| has_own_links).map(|groups| groups.links_of_pod(&group)).unwrap_or_default();
+        let volumes = claimed.iter().filter(|volume| volume.pod == uid(&pod));
         PodUse {
             pod_ref: json!({"name": name(&pod), "namespace": namespace(&pod), "uid": uid(&pod)}),
             start_time: start.map_or_else(|| time(now), |start| start.0.to_string()),
@@ -200,7 +222,7 @@ impl Stats {
             memory: json!({"time": time(now), "usageBytes": usage.memory_bytes, "workingSetBytes": usage.working_set_bytes,
                 "rssBytes": usage.rss_bytes, "pageFaults": usage.page_faults, "majorPageFaults": usage.major_page_faults}),
             network: network(&links, now),
-            volume: volumes.iter().map(|volume| volume.summary(&time(now))).collect(),
+            volume: volumes.map(|volume| volume.summary(&time(now))).collect(),
             name: name(&pod).to_owned(),
             namespace: namespace(&pod).to_owned(),
             group,

@@ -1,31 +1,100 @@
 //! How full the volumes are that pods have claimed: part of the summary, and `kubelet_volume_stats_...` (pkg/kubelet/metrics/collectors/volume_stats.go).
-//! Looks at file systems: for a thread that may block.
+//! A file system may never answer (NFS without its server), so each is measured on a thread of its own.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::core::v1::{Pod, Volume};
+use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
 
 use super::metrics::{Family, labels};
 use crate::disks::Disk;
-use crate::pod::{name, namespace};
+use crate::pod::{name, namespace, uid};
 use crate::runtime::RuntimePod;
 
+/// How long a request waits for measurements, all of them together.
+const PATIENCE: Duration = Duration::from_secs(1);
+
 pub struct VolumeUse {
+    /// The uid.
+    pub pod: String,
     /// In the pod.
     name: String,
     namespace: String,
     claim: String,
+    folder: String,
     disk: Disk,
 }
 
-/// Of the volumes that a container of the pod has. One that cannot be looked at is left out.
+/// The volumes that a container of the pod has, not yet measured.
 pub fn of_pod(pod: &Pod, runtime: &RuntimePod) -> Vec<VolumeUse> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let found = volumes.filter_map(|volume| {
-        let claim = claim_of(pod, volume)?;
-        let disk = Disk::of(folder(pod, runtime, &volume.name)?.as_ref()).ok()?;
-        Some(VolumeUse { name: volume.name.clone(), namespace: namespace(pod).to_owned(), claim, disk })
+        Some(VolumeUse {
+            claim: claim_of(pod, volume)?,
+            folder: folder(pod, runtime, &volume.name)?.to_owned(),
+            pod: uid(pod).to_owned(),
+            name: volume.name.clone(),
+            namespace: namespace(pod).to_owned(),
+            disk: Disk::default(),
+        })
     });
     found.collect()
+}
+
+#[derive(Default)]
+struct Gauge {
+    folder: String,
+    /// What the last measurement that ended has found.
+    disk: Option<Disk>,
+    is_busy: bool,
+    /// One request has waited for it in vain: others need not.
+    is_late: bool,
+}
+
+/// The measurements of the node's volumes, at most one under way for each.
+#[derive(Default)]
+pub struct Gauges {
+    all: Mutex<Vec<Gauge>>,
+    ended: Condvar,
+}
+
+type Look = fn(&Path) -> std::io::Result<Disk>;
+
+impl Gauges {
+    /// `volumes` are all of the node. One that is slow keeps its last numbers, one without any is left out. For a thread that may block.
+    pub fn measure(self: &Arc<Self>, mut volumes: Vec<VolumeUse>, look: Look) -> Vec<VolumeUse> {
+        let mut all = self.all.lock();
+        all.retain(|gauge| gauge.is_busy || volumes.iter().any(|volume| volume.folder == gauge.folder));
+        for volume in &volumes {
+            if !all.iter().any(|gauge| gauge.folder == volume.folder) {
+                all.push(Gauge { folder: volume.folder.clone(), ..Gauge::default() });
+            }
+        }
+        for gauge in all.iter_mut().filter(|gauge| !gauge.is_busy) {
+            let (this, folder) = (self.clone(), gauge.folder.clone());
+            // Not one of tokio's threads: the process would wait for it when it stops.
+            gauge.is_busy = std::thread::Builder::new().spawn(move || this.read(folder, look)).is_ok();
+        }
+        _ = self.ended.wait_while_for(&mut all, |all| all.iter().any(|gauge| gauge.is_busy && !gauge.is_late), PATIENCE);
+        all.iter_mut().for_each(|gauge| gauge.is_late = gauge.is_busy);
+        volumes.retain_mut(|volume| {
+            let found = all.iter().find(|gauge| gauge.folder == volume.folder).and_then(|gauge| gauge.disk);
+            volume.disk = found.unwrap_or_default();
+            found.is_some()
+        });
+        volumes
+    }
+
+    fn read(&self, folder: String, look: Look) {
+        let disk = look(Path::new(&folder)).ok();
+        if let Some(gauge) = self.all.lock().iter_mut().find(|gauge| gauge.folder == folder) {
+            *gauge = Gauge { folder, disk, ..Gauge::default() };
+        }
+        self.ended.notify_all();
+    }
 }
 
 fn claim_of(pod: &Pod, volume: &Volume) -> Option<String> {
@@ -77,6 +146,8 @@ pub fn metrics(volumes: &[VolumeUse], out: &mut String) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use k8s_cri::v1 as pb;
 
     use super::*;
@@ -97,6 +168,7 @@ mod tests {
         let mounts = ["/data", "/own", "/tmp"].map(mount).into();
         let record = ContainerRecord::from_status(pb::ContainerStatus { metadata, mounts, ..pb::ContainerStatus::default() });
         let found = of_pod(&pod, &RuntimePod { containers: vec![record], ..RuntimePod::default() });
+        let found = Arc::new(Gauges::default()).measure(found, Disk::of);
         assert_eq!(found.iter().map(|volume| volume.claim.as_str()).collect::<Vec<_>>(), ["c", "p-own"]);
         let mut text = String::new();
         metrics(&found, &mut text);
@@ -104,5 +176,35 @@ mod tests {
         let line = format!("kubelet_volume_stats_capacity_bytes{{namespace=\"n\",persistentvolumeclaim=\"c\"}} {capacity}");
         assert!(text.lines().any(|seen| seen == line), "{line}\n{text}");
         assert_eq!(found[0].summary("t")["pvcRef"], json!({"name": "c", "namespace": "n"}));
+    }
+
+    fn a_volume(claim: &str, disk: Disk) -> VolumeUse {
+        VolumeUse { pod: "u".into(), name: "v".into(), namespace: "n".into(), claim: claim.into(), folder: claim.into(), disk }
+    }
+
+    #[test]
+    fn a_volume_that_hangs_takes_one_thread_and_holds_up_no_other() {
+        static SERVER: Mutex<()> = Mutex::new(());
+        static ASKED: AtomicUsize = AtomicUsize::new(0);
+        fn look(folder: &Path) -> std::io::Result<Disk> {
+            if folder.ends_with("hung") {
+                ASKED.fetch_add(1, Ordering::SeqCst);
+                drop(SERVER.lock());
+            }
+            Ok(Disk::default())
+        }
+        let gauges = Arc::new(Gauges::default());
+        let told = || {
+            let volumes = ["hung", "well"].map(|claim| a_volume(claim, Disk::default()));
+            gauges.measure(volumes.into(), look).into_iter().map(|volume| volume.claim).collect::<Vec<_>>()
+        };
+        let down = SERVER.lock();
+        for _ in 0..3 {
+            assert_eq!(told(), ["well"]);
+        }
+        assert_eq!(ASKED.load(Ordering::SeqCst), 1);
+        drop(down);
+        _ = gauges.ended.wait_while_for(&mut gauges.all.lock(), |all| all[0].is_busy, Duration::from_secs(30));
+        assert_eq!(told(), ["hung", "well"]);
     }
 }
