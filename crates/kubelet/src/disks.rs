@@ -18,6 +18,8 @@ pub struct Disk {
     pub device: u64,
     pub capacity: u64,
     pub available: u64,
+    /// Blocks that are kept for root are neither available nor used.
+    pub used: u64,
     pub inodes: u64,
     pub inodes_free: u64,
 }
@@ -31,6 +33,7 @@ impl Disk {
             device: std::fs::metadata(path).map_err(named)?.dev(),
             capacity: stat.f_blocks * stat.f_frsize,
             available: stat.f_bavail * stat.f_frsize,
+            used: stat.f_blocks.saturating_sub(stat.f_bfree) * stat.f_frsize,
             inodes: stat.f_files,
             inodes_free: stat.f_ffree,
         })

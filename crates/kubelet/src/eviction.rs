@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_disk_of_the_images_own_is_watched_and_relieved_of_images() {
-        let disk = |device: u64, available: u64| disks::Disk { device, capacity: 1000, available, inodes: 100, inodes_free: 50 };
+        let disk = |device: u64, available: u64| disks::Disk { device, capacity: 1000, available, used: 0, inodes: 100, inodes_free: 50 };
         let given = Given::of(&json!({"evictionHard": {"nodefs.available": "10%", "imagefs.available": "15%"}})).unwrap();
         let thresholds = Options { given, ..Options::default() }.resolve().unwrap().eviction;
         let short = |disks: &Disks| {

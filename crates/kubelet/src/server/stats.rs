@@ -103,7 +103,7 @@ fn disk(disk: &Disk, now: jiff::Timestamp, used: u64, inodes_used: u64) -> Value
 
 /// The whole of a file system.
 fn whole(of: &Disk, now: jiff::Timestamp) -> Value {
-    disk(of, now, of.capacity.saturating_sub(of.available), of.inodes.saturating_sub(of.inodes_free))
+    disk(of, now, of.used, of.inodes.saturating_sub(of.inodes_free))
 }
 
 /// `eth0`, if there is one, stands for all (cadvisorInfoToNetworkStats in pkg/kubelet/stats/helper.go).

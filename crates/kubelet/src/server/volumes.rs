@@ -115,7 +115,7 @@ impl VolumeUse {
     pub fn summary(&self, at: &str) -> Value {
         let disk = &self.disk;
         json!({"time": at, "name": self.name, "pvcRef": {"name": self.claim, "namespace": self.namespace}, "availableBytes": disk.available,
-            "capacityBytes": disk.capacity, "usedBytes": disk.capacity.saturating_sub(disk.available), "inodes": disk.inodes,
+            "capacityBytes": disk.capacity, "usedBytes": disk.used, "inodes": disk.inodes,
             "inodesFree": disk.inodes_free, "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free)})
     }
 }
@@ -129,7 +129,7 @@ pub fn metrics(volumes: &[VolumeUse], out: &mut String) {
         ("kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", |disk| disk.inodes),
         ("kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", |disk| disk.inodes_free),
         ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |disk| disk.inodes.saturating_sub(disk.inodes_free)),
-        ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |disk| disk.capacity.saturating_sub(disk.available)),
+        ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |disk| disk.used),
     ];
     for (name, help, count) in families {
         let mut family = Family::new(name, "gauge", help);
@@ -206,5 +206,14 @@ mod tests {
         drop(down);
         _ = gauges.ended.wait_while_for(&mut gauges.all.lock(), |all| all[0].is_busy, Duration::from_secs(30));
         assert_eq!(told(), ["hung", "well"]);
+    }
+
+    #[test]
+    fn blocks_kept_for_root_are_not_used() {
+        let volumes = [a_volume("c", Disk { capacity: 100, available: 85, used: 10, ..Disk::default() })];
+        let mut text = String::new();
+        metrics(&volumes, &mut text);
+        assert!(text.ends_with("kubelet_volume_stats_used_bytes{namespace=\"n\",persistentvolumeclaim=\"c\"} 10\n"), "{text}");
+        assert_eq!(volumes[0].summary("t")["usedBytes"], 10);
     }
 }
