@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::metrics::{Family, labels};
 use crate::disks::Disk;
-use crate::pod::{name, namespace, uid};
+use crate::pod::{init_containers, name, namespace, regular_containers, uid};
 use crate::runtime::RuntimePod;
 
 /// How long a request waits for measurements, all of them together.
@@ -104,7 +104,7 @@ fn claim_of(pod: &Pod, volume: &Volume) -> Option<String> {
 
 /// Where the volume is on the host: as the runtime mounted it. A part of a volume tells of the whole.
 fn folder<'r>(pod: &Pod, runtime: &'r RuntimePod, volume: &str) -> Option<&'r str> {
-    pod.spec.as_ref()?.containers.iter().find_map(|container| {
+    regular_containers(pod).iter().chain(init_containers(pod)).find_map(|container| {
         let mount = container.volume_mounts.iter().flatten().find(|mount| mount.name == volume)?;
         let mounts = &runtime.container(&container.name)?.mounts;
         mounts.iter().find(|(inside, _)| *inside == mount.mount_path).map(|(_, host)| host.as_str())
@@ -215,5 +215,17 @@ mod tests {
         metrics(&volumes, &mut text);
         assert!(text.ends_with("kubelet_volume_stats_used_bytes{namespace=\"n\",persistentvolumeclaim=\"c\"} 10\n"), "{text}");
         assert_eq!(volumes[0].summary("t")["usedBytes"], 10);
+    }
+
+    #[test]
+    fn claims_of_init_containers_are_found() {
+        let pod: Pod = serde_json::from_value(json!({"spec": {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}],
+            "containers": [{"name": "a"}], "initContainers": [{"name": "side", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}]}}))
+        .unwrap();
+        let metadata = Some(pb::ContainerMetadata { name: "side".into(), attempt: 0 });
+        let mounts = vec![pb::Mount { container_path: "/data".into(), host_path: "/host".into(), ..pb::Mount::default() }];
+        let record = ContainerRecord::from_status(pb::ContainerStatus { metadata, mounts, ..pb::ContainerStatus::default() });
+        let found = of_pod(&pod, &RuntimePod { containers: vec![record], ..RuntimePod::default() });
+        assert_eq!(found.iter().map(|volume| volume.folder.as_str()).collect::<Vec<_>>(), ["/host"]);
     }
 }
