@@ -11,6 +11,8 @@ use crate::context::Machine;
 
 const COUNTER: &str = "counter";
 const GAUGE: &str = "gauge";
+/// Queries of pods' traffic ask for `image!=""`. Which image a sandbox has is the runtime's choice, and no field of the CRI tells it.
+const SANDBOX_IMAGE: &str = "pause";
 
 /// One cgroup: a container's, a pod's, or that of all.
 struct Subject<'s> {
@@ -242,9 +244,9 @@ fn network_of(summary: &Summary, out: &mut String) {
             family.add_at(&labels(&[("id", "/"), ("interface", &link.name)]), count(link) as f64, summary.at_ms);
         }
         for pod in &summary.pods {
+            let sandbox = Subject { image: SANDBOX_IMAGE, name: &pod.sandbox, ..within(pod) };
             for link in &pod.links {
-                let of = [("id", pod.group.as_str()), ("interface", &link.name), ("namespace", &pod.namespace), ("pod", &pod.name)];
-                family.add_at(&labels(&of), count(link) as f64, pod.at_ms);
+                family.add_at(&sandbox.labels(Some(("interface", &link.name))), count(link) as f64, pod.at_ms);
             }
         }
         family.write(out);
@@ -289,6 +291,7 @@ mod tests {
             namespace: "n".into(),
             group: "/kubepods/podu".into(),
             containers: vec![container],
+            sandbox: "box".into(),
             links: vec![link],
             ..PodUse::default()
         };
@@ -305,7 +308,9 @@ mod tests {
             format!("container_last_seen{{{of}}} 5 5000"),
             format!("container_oom_events_total{{{of}}} 0 5000"),
             format!("container_cpu_usage_seconds_total{{{}}} 2.5 5000", of.replace(",id", ",cpu=\"total\",id")),
-            "container_network_receive_bytes_total{id=\"/kubepods/podu\",interface=\"eth0\",namespace=\"n\",pod=\"p\"} 3 0".into(),
+            "container_network_receive_bytes_total{container=\"\",id=\"/kubepods/podu\",image=\"pause\",interface=\"eth0\",name=\"box\",\
+                namespace=\"n\",pod=\"p\"} 3 0"
+                .into(),
             "container_cpu_usage_seconds_total{container=\"\",cpu=\"total\",id=\"/\",image=\"\",name=\"\",namespace=\"\",pod=\"\"} 1 0"
                 .into(),
         ] {

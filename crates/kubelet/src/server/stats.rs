@@ -64,6 +64,9 @@ pub struct PodUse {
     /// The path of its cgroup.
     #[serde(skip)]
     pub group: String,
+    /// The id of its sandbox.
+    #[serde(skip)]
+    pub sandbox: String,
     #[serde(skip)]
     pub links: Vec<Link>,
     #[serde(skip)]
@@ -226,6 +229,7 @@ impl Stats {
             name: name(&pod).to_owned(),
             namespace: namespace(&pod).to_owned(),
             group,
+            sandbox: runtime.ready_sandbox().map(|sandbox| sandbox.id.clone()).unwrap_or_default(),
             links,
             at_ms: now.as_millisecond(),
         }
