@@ -73,21 +73,27 @@ pub async fn kept_by(context: &Context, pod: &Pod) -> u64 {
 
 /// What a folder takes of its file system; mounts below it are left out, and one that is not there takes nothing.
 pub fn size_of(folder: &Path) -> u64 {
-    let Ok(device) = std::fs::symlink_metadata(folder).map(|meta| meta.dev()) else { return 0 };
+    taken_by(folder).0
+}
+
+/// The same as bytes and inodes.
+pub fn taken_by(folder: &Path) -> (u64, u64) {
+    let Ok(device) = std::fs::symlink_metadata(folder).map(|meta| meta.dev()) else { return (0, 0) };
     let mut left = vec![folder.to_owned()];
-    let mut sum = 0;
+    let (mut bytes, mut inodes) = (0, 0);
     while let Some(path) = left.pop() {
         // What goes while it is counted counts for nothing.
         let Ok(meta) = std::fs::symlink_metadata(&path) else { continue };
         if meta.dev() != device {
             continue;
         }
-        sum += meta.blocks() * 512;
+        bytes += meta.blocks() * 512;
+        inodes += 1;
         if meta.is_dir() {
             left.extend(std::fs::read_dir(&path).into_iter().flatten().filter_map(Result::ok).map(|entry| entry.path()));
         }
     }
-    sum
+    (bytes, inodes)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! What the node and its pods use: `/stats/summary` (kubelet/pkg/apis/stats/v1alpha1). From cgroups and the runtime, at the moment it is asked for.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use k8s_cri::v1 as pb;
@@ -12,8 +13,10 @@ use super::counters::{self, Groups, Link, links};
 use super::volumes::{self, Gauges, VolumeUse};
 use crate::beside;
 use crate::context::Context;
-use crate::disks::{Disk, Disks};
+use crate::disks::{Disk, Disks, taken_by};
 use crate::node::info;
+use crate::pod::resources::pod_limit_milli;
+use crate::pod::sandbox_config::log_directory;
 use crate::pod::worker::Shared;
 use crate::pod::{name, namespace, uid};
 use crate::pods::Workers;
@@ -34,6 +37,8 @@ pub struct Use {
     pub memory: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rootfs: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logs: Option<Value>,
     #[serde(skip)]
     pub id: String,
     #[serde(skip)]
@@ -57,6 +62,8 @@ pub struct PodUse {
     pub network: Option<Value>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume: Vec<Value>,
+    #[serde(rename = "ephemeral-storage", skip_serializing_if = "Option::is_none")]
+    pub ephemeral_storage: Option<Value>,
     #[serde(skip)]
     pub name: String,
     #[serde(skip)]
@@ -107,6 +114,27 @@ fn disk(disk: &Disk, now: jiff::Timestamp, used: u64, inodes_used: u64) -> Value
 /// The whole of a file system.
 fn whole(of: &Disk, now: jiff::Timestamp) -> Value {
     disk(of, now, of.used, of.inodes.saturating_sub(of.inodes_free))
+}
+
+/// Adds the logs, which are a few files, and their sum with the writable layers. emptyDir volumes may be too big to walk for a request.
+fn add_storage(pod: &mut PodUse, logs: &Path, node: &Disk, now: jiff::Timestamp) {
+    let (mut bytes, mut inodes) = taken_by(logs);
+    for container in &mut pod.containers {
+        let (own_bytes, own_inodes) = taken_by(&logs.join(&container.name));
+        container.logs = Some(disk(node, now, own_bytes, own_inodes));
+        let layer = |field: &str| container.rootfs.as_ref().and_then(|rootfs| rootfs[field].as_u64()).unwrap_or(0);
+        bytes += layer("usedBytes");
+        inodes += layer("inodesUsed");
+    }
+    pod.ephemeral_storage = Some(disk(node, now, bytes, inodes));
+}
+
+/// Only what has a limit has memory available.
+fn with_available(mut memory: Value, available: Option<u64>) -> Value {
+    if let Some(available) = available {
+        memory["availableBytes"] = available.into();
+    }
+    memory
 }
 
 /// `eth0`, if there is one, stands for all (cadvisorInfoToNetworkStats in pkg/kubelet/stats/helper.go).
@@ -217,13 +245,16 @@ impl Stats {
         let has_own_links = runtime.ready_sandbox().is_some_and(|sandbox| !sandbox.host_network);
         let links = groups.filter(|_| has_own_links).map(|groups| groups.links_of_pod(&group)).unwrap_or_default();
         let volumes = claimed.iter().filter(|volume| volume.pod == uid(&pod));
-        PodUse {
+        let limit = pod_limit_milli(&pod, "memory").and_then(|milli| u64::try_from(milli / 1000).ok()).filter(|limit| *limit > 0);
+        let memory = json!({"time": time(now), "usageBytes": usage.memory_bytes, "workingSetBytes": usage.working_set_bytes,
+            "rssBytes": usage.rss_bytes, "pageFaults": usage.page_faults, "majorPageFaults": usage.major_page_faults});
+        let mut used = PodUse {
             pod_ref: json!({"name": name(&pod), "namespace": namespace(&pod), "uid": uid(&pod)}),
             start_time: start.map_or_else(|| time(now), |start| start.0.to_string()),
             containers: stats.iter().filter_map(|stat| self.container(stat, uid(&pod), &runtime, disks)).collect(),
             cpu: self.cpu(uid(&pod), now, usage.cpu_ns),
-            memory: json!({"time": time(now), "usageBytes": usage.memory_bytes, "workingSetBytes": usage.working_set_bytes,
-                "rssBytes": usage.rss_bytes, "pageFaults": usage.page_faults, "majorPageFaults": usage.major_page_faults}),
+            memory: with_available(memory, limit.map(|limit| limit.saturating_sub(usage.working_set_bytes))),
+            ephemeral_storage: None,
             network: network(&links, now),
             volume: volumes.map(|volume| volume.summary(&time(now))).collect(),
             name: name(&pod).to_owned(),
@@ -232,7 +263,11 @@ impl Stats {
             sandbox: runtime.ready_sandbox().map(|sandbox| sandbox.id.clone()).unwrap_or_default(),
             links,
             at_ms: now.as_millisecond(),
+        };
+        if let Some(disks) = disks {
+            add_storage(&mut used, &log_directory(&self.context.settings.config.pod_logs_dir, &pod), &disks.node, now);
         }
+        used
     }
 
     fn container(&self, stat: &pb::ContainerStats, pod: &str, runtime: &RuntimePod, disks: Option<&Disks>) -> Option<Use> {
@@ -246,11 +281,15 @@ impl Stats {
         let started_ns = record.map_or(0, |record| record.started_ns);
         let memory = stat.memory.unwrap_or_default();
         let layer = stat.writable_layer.as_ref().zip(disks);
+        // Without a limit runtimes say 0.
+        let available = Some(number(&memory.available_bytes)).filter(|bytes| *bytes > 0);
+        let memory = json!({"time": time(now), "workingSetBytes": number(&memory.working_set_bytes), "usageBytes": number(&memory.usage_bytes),
+            "rssBytes": number(&memory.rss_bytes), "pageFaults": number(&memory.page_faults), "majorPageFaults": number(&memory.major_page_faults)});
         Some(Use {
             start_time: crate::pod::from_nanos(started_ns).map_or_else(|| time(now), |time| time.0.to_string()),
             cpu: self.cpu(&format!("{pod}/{}", attributes.id), now, number(&cpu.usage_core_nano_seconds)),
-            memory: json!({"time": time(now), "workingSetBytes": number(&memory.working_set_bytes), "usageBytes": number(&memory.usage_bytes),
-                "rssBytes": number(&memory.rss_bytes), "pageFaults": number(&memory.page_faults), "majorPageFaults": number(&memory.major_page_faults)}),
+            memory: with_available(memory, available),
+            logs: None,
             rootfs: layer.map(|(layer, disks)| disk(&disks.containers, now, number(&layer.used_bytes), number(&layer.inodes_used))),
             name,
             id: attributes.id.clone(),
@@ -291,5 +330,25 @@ mod tests {
     fn rates() {
         assert_eq!(rate(0, 500_000_000, 1_000_000_000), 500_000_000);
         assert_eq!(rate(5, 3, 1_000_000_000), 0);
+    }
+
+    #[test]
+    fn logs_and_layers_are_a_pods_ephemeral_storage() {
+        let logs = tempfile::tempdir().unwrap();
+        std::fs::create_dir(logs.path().join("c")).unwrap();
+        std::fs::write(logs.path().join("c/0.log"), vec![1; 100_000]).unwrap();
+        let container = Use { name: "c".into(), rootfs: Some(json!({"usedBytes": 1_000_000, "inodesUsed": 4})), ..Use::default() };
+        let mut pod = PodUse { containers: vec![container], ..PodUse::default() };
+        add_storage(&mut pod, logs.path(), &Disk::default(), jiff::Timestamp::UNIX_EPOCH);
+        let told = serde_json::to_value(&pod).unwrap();
+        let (own, all) = (&told["containers"][0]["logs"], &told["ephemeral-storage"]);
+        assert!((100_000..200_000).contains(&own["usedBytes"].as_u64().unwrap()), "{told}");
+        assert!((1_100_000..1_200_000).contains(&all["usedBytes"].as_u64().unwrap()), "{told}");
+        assert_eq!((own["inodesUsed"].as_u64(), all["inodesUsed"].as_u64()), (Some(2), Some(7)));
+    }
+
+    #[test]
+    fn memory_is_available_only_below_a_limit() {
+        assert_eq!([None, Some(5)].map(|left| with_available(json!({}), left)), [json!({}), json!({"availableBytes": 5})]);
     }
 }
