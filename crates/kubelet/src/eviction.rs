@@ -131,6 +131,7 @@ impl Manager {
             Some(_) => soft_grace(&chosen.pod, self.context.settings.config.eviction_max_pod_grace_period),
         };
         if let Some(shared) = self.workers.get(crate::pod::uid(&chosen.pod)) {
+            self.context.cri.meters.evicted(signal);
             shared.stop_with(Verdict::new("Evicted", message).disrupted(), grace);
         }
     }

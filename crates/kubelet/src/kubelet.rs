@@ -201,7 +201,10 @@ impl Kubelet {
         tasks.spawn_restarting("csi-limits", move || crate::csi::driver::renew_limits(counting.clone()));
         if let Some(kubeconfig) = self.kubeconfig.filter(|_| context.settings.config.rotate_certificates) {
             let renewing = (context.clone(), kubeconfig);
-            let renew = move || renewal::run(renewing.0.client.clone(), renewing.0.settings.clone(), renewing.1.clone());
+            let renew = move || {
+                let (context, kubeconfig) = &renewing;
+                renewal::run(context.client.clone(), context.settings.clone(), kubeconfig.clone(), context.cri.meters.clone())
+            };
             tasks.spawn_restarting("certificate-renewal", renew);
         }
         start_pods(&context, self.workers).await;

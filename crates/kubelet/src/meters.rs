@@ -1,4 +1,4 @@
-//! How long the kubelet's own work takes, by the names that dashboards and alerts about nodes read (pkg/kubelet/metrics/metrics.go).
+//! How long the kubelet's own work takes and how it ends, by the names that dashboards and alerts about nodes read (pkg/kubelet/metrics/metrics.go).
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -60,12 +60,35 @@ impl Work {
     }
 }
 
+/// A certificate that the kubelet renews.
+#[derive(Clone, Copy)]
+pub enum Renewed {
+    Client,
+    Server,
+}
+
+/// The gauge and the counter of each, in the order of `Renewed`.
+const RENEWED: [(&str, &str); 2] = [
+    ("kubelet_certificate_manager_client_ttl_seconds", "kubelet_certificate_manager_client_expiration_renew_errors"),
+    ("kubelet_certificate_manager_server_ttl_seconds", "kubelet_server_expiration_renew_errors"),
+];
+
+#[derive(Default)]
+struct Renewals {
+    ends: Option<jiff::Timestamp>,
+    failed: u64,
+}
+
 #[derive(Default)]
 struct Seen {
     /// By labels.
     times: BTreeMap<(Work, String), Times>,
     /// Calls to the runtime that failed, by labels.
     failed: BTreeMap<String, u64>,
+    /// By labels.
+    evictions: BTreeMap<String, u64>,
+    /// Nothing is said of a certificate that others renew.
+    renewals: [Option<Renewals>; 2],
 }
 
 #[derive(Default)]
@@ -94,6 +117,19 @@ impl Meters {
         self.add(Work::Storage, labels, took);
     }
 
+    pub fn evicted(&self, signal: &str) {
+        *self.0.lock().evictions.entry(format!("eviction_signal=\"{signal}\"")).or_default() += 1;
+    }
+
+    /// `None` while there is no such certificate.
+    pub fn certificate_ends(&self, which: Renewed, at: Option<jiff::Timestamp>) {
+        self.0.lock().renewals[which as usize].get_or_insert_default().ends = at;
+    }
+
+    pub fn renewal_failed(&self, which: Renewed) {
+        self.0.lock().renewals[which as usize].get_or_insert_default().failed += 1;
+    }
+
     fn add(&self, work: Work, labels: String, took: Duration) {
         self.0.lock().times.entry((work, labels)).or_insert_with(|| Times::new(work.family().2)).add(took);
     }
@@ -113,6 +149,14 @@ impl Meters {
         counter("kubelet_runtime_operations_total", "Cumulative number of runtime operations", calls, out);
         let failed = seen.failed.iter().map(|(labels, count)| (labels, *count));
         counter("kubelet_runtime_operations_errors_total", "Cumulative number of runtime operation errors", failed, out);
+        let evictions = seen.evictions.iter().map(|(labels, count)| (labels, *count));
+        counter("kubelet_evictions", "Pods evicted, by the signal that led to it", evictions, out);
+        for (renewals, (ttl, errors)) in seen.renewals.iter().zip(RENEWED) {
+            let Some(Renewals { ends, failed }) = renewals else { continue };
+            let left = ends.map_or_else(|| "+Inf".to_owned(), |at| (at.as_second() - base::clock::now().as_second()).to_string());
+            _ = write!(out, "# HELP {ttl} Seconds until the certificate ends\n# TYPE {ttl} gauge\n{ttl} {left}\n");
+            _ = write!(out, "# HELP {errors} Renewals of the certificate that failed\n# TYPE {errors} counter\n{errors} {failed}\n");
+        }
     }
 }
 
@@ -150,5 +194,27 @@ mod tests {
             assert!(text.lines().any(|seen| seen == line), "{line}\n{text}");
         }
         assert_eq!(text.matches("# TYPE kubelet_runtime_operations_duration_seconds histogram").count(), 1);
+    }
+
+    #[test]
+    fn evictions_and_certificates_are_told() {
+        let (meters, mut text) = (Meters::default(), String::new());
+        meters.write(&mut text);
+        assert_eq!(text, "", "no certificate is renewed here");
+        meters.evicted("memory.available");
+        meters.certificate_ends(Renewed::Client, Some(base::clock::now() + Duration::from_secs(600)));
+        meters.certificate_ends(Renewed::Server, None);
+        meters.renewal_failed(Renewed::Server);
+        meters.write(&mut text);
+        for line in [
+            r#"kubelet_evictions{eviction_signal="memory.available"} 1"#,
+            "kubelet_certificate_manager_client_expiration_renew_errors 0",
+            "kubelet_certificate_manager_server_ttl_seconds +Inf",
+            "kubelet_server_expiration_renew_errors 1",
+        ] {
+            assert!(text.lines().any(|seen| seen == line), "{line}\n{text}");
+        }
+        let left = text.lines().find_map(|line| line.strip_prefix("kubelet_certificate_manager_client_ttl_seconds ")).unwrap();
+        assert!((540..=600).contains(&left.parse::<i64>().unwrap()), "{left}");
     }
 }

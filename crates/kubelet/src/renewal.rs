@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tower::Service;
 
 use crate::bootstrap::{BootstrapError, CLIENT, Wanted, private_key, request, store};
+use crate::meters::{Meters, Renewed};
 use crate::options::Settings;
 use crate::{beside, paths};
 
@@ -39,7 +40,7 @@ pub(crate) fn is_due(certificate: &pki::Certificate, now: jiff::Timestamp) -> bo
 }
 
 /// Renews until the process stops.
-pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf) {
+pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf, meters: Arc<Meters>) {
     let current = paths::current_certificate(&settings.cert_dir, CLIENT);
     let known = kubeconfig.clone();
     if beside(move || certificate_file(&known)).await.as_ref() != Some(&current) {
@@ -51,9 +52,10 @@ pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf) {
         return std::future::pending().await;
     }
     loop {
-        let file = current.clone();
+        let (file, told) = (current.clone(), meters.clone());
         let due = beside(move || {
             let certificate = pki::files::read_required(&file).and_then(|pem| pki::Certificate::from_pem(&pem))?;
+            told.certificate_ends(Renewed::Client, Some(certificate.not_after));
             Ok::<_, pki::Error>(is_due(&certificate, base::clock::now()))
         });
         let renewed = match due.await {
@@ -62,6 +64,7 @@ pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf) {
             Err(error) => Err(error.into()),
         };
         if let Err(error) = renewed {
+            meters.renewal_failed(Renewed::Client);
             tracing::warn!(%error, "the client certificate cannot be renewed yet");
         }
         tokio::time::sleep(PERIOD).await;

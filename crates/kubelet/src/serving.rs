@@ -11,6 +11,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::bootstrap::{BootstrapError, Wanted, private_key, request, store};
 use crate::context::Context;
+use crate::meters::Renewed;
 use crate::renewal::{PERIOD, is_due};
 use crate::{beside, paths};
 
@@ -47,11 +48,14 @@ impl Requested {
         }
     }
 
+    fn certificate(&self) -> Option<pki::Certificate> {
+        let pair = self.current.read().clone()?;
+        pki::Certificate::from_der(pair.cert.first()?.clone()).ok()
+    }
+
     /// Whether it is time for another one.
     fn is_due(&self, addresses: &[std::net::IpAddr], now: jiff::Timestamp) -> bool {
-        let current = self.current.read().clone();
-        let certificate = current.and_then(|pair| pki::Certificate::from_der(pair.cert.first()?.clone()).ok());
-        certificate.is_none_or(|certificate| is_due(&certificate, now) || !certificate.covers(&[], addresses))
+        self.certificate().is_none_or(|certificate| is_due(&certificate, now) || !certificate.covers(&[], addresses))
     }
 }
 
@@ -59,11 +63,13 @@ impl Requested {
 pub async fn run(context: Arc<Context>, requested: Arc<Requested>) {
     loop {
         let addresses = context.machine.read().addresses.iter().filter_map(|address| address.parse().ok()).collect::<Vec<_>>();
+        context.cri.meters.certificate_ends(Renewed::Server, requested.certificate().map(|certificate| certificate.not_after));
         let mut pause = PERIOD;
         if requested.is_due(&addresses, base::clock::now())
             && let Err(error) = renew(&context, &requested, addresses).await
         {
             tracing::warn!(%error, "the server has no valid certificate yet: logs and exec do not work until it has");
+            context.cri.meters.renewal_failed(Renewed::Server);
             pause = TRY_AGAIN;
         }
         tokio::time::sleep(pause).await;

@@ -47,7 +47,11 @@ pub async fn run(context: Arc<Context>, workers: Workers) {
         for shared in pods {
             let pod = shared.pod();
             let usage = measure(&context, &pod, &written).await;
-            let Some(message) = exceeded(&pod, &usage) else { continue };
+            let Some((signal, message)) = exceeded(&pod, &usage) else { continue };
+            // One that is slow to end is found again.
+            if shared.desired().verdict.is_none() {
+                context.cri.meters.evicted(signal);
+            }
             tracing::warn!(pod = crate::pod::described(&pod), message, "a pod is evicted");
             context.event(&pod, None, EventType::Warning, "Evicted", message.clone());
             shared.stop_with(Verdict::new("Evicted", message), Some(GRACE));
@@ -98,23 +102,24 @@ async fn measure(context: &Context, pod: &Pod, written: &HashMap<(String, String
     .await
 }
 
-/// Why the pod must go, in upstream's words.
-fn exceeded(pod: &Pod, usage: &Usage) -> Option<String> {
+/// Why the pod must go, in upstream's words: the signal for `kubelet_evictions`, and the message.
+fn exceeded(pod: &Pod, usage: &Usage) -> Option<(&'static str, String)> {
     let over =
         |used: Option<&u64>, limit: &Quantity| used.is_some_and(|used| i64::try_from(*used).unwrap_or(i64::MAX) > units(Some(limit)));
     for (name, size) in disk_volumes(pod) {
         if let Some(size) = size.filter(|size| over(usage.volumes.get(name), size)) {
-            return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", size.0));
+            return Some(("emptydirfs.limit", format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", size.0)));
         }
     }
     let limits = regular_containers(pod).iter().filter_map(|container| Some((container, limit(container, RESOURCE)?)));
     let whole: i64 = limits.clone().map(|(_, limit)| units(Some(limit))).sum();
     let used: u64 = usage.containers.values().chain(usage.volumes.values()).sum();
     if whole > 0 && i64::try_from(used).unwrap_or(i64::MAX) > whole {
-        return Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {}. ", short(whole)));
+        let message = format!("Pod ephemeral local storage usage exceeds the total limit of containers {}. ", short(whole));
+        return Some(("ephemeralpodfs.limit", message));
     }
     let (container, limit) = limits.into_iter().find(|(container, limit)| over(usage.containers.get(&container.name), limit))?;
-    Some(format!("Container {} exceeded its local ephemeral storage limit {:?}. ", container.name, limit.0))
+    Some(("ephemeralcontainerfs.limit", format!("Container {} exceeded its local ephemeral storage limit {:?}. ", container.name, limit.0)))
 }
 
 /// Bytes as quantities show them: `100Mi`.
@@ -144,7 +149,7 @@ mod tests {
                 containers: HashMap::from([("a".to_owned(), used[0]), ("b".to_owned(), used[1])]),
                 volumes: HashMap::from([("v".to_owned(), used[2])]),
             };
-            assert_eq!(exceeded(&pod, &usage).as_deref(), wanted, "{volumes} {limits:?} {used:?}");
+            assert_eq!(exceeded(&pod, &usage).map(|(_, message)| message).as_deref(), wanted, "{volumes} {limits:?} {used:?}");
         };
         let small = json!([{"name": "v", "emptyDir": {"sizeLimit": "1Ki"}}]);
         check(json!([]), [None, None], [9000, 9000, 0], None);
