@@ -1,6 +1,10 @@
 //! Keeps the Endpoints of Services with selectors, for clients that do not know EndpointSlices.
 
 mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
 
 use api::core::v1::{Endpoints, Service};
 use client::known::KnownPod;
@@ -11,8 +15,11 @@ use crate::common::services;
 use crate::context::Context;
 use crate::endpointslice::watch_pods;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::written::Written;
 
 const SERVICE_ACCOUNT: &str = "endpoint-controller";
+/// How long a worker waits for a cache that is behind before it turns to other keys.
+const CATCH_UP: Duration = Duration::from_millis(100);
 
 pub struct EndpointsController {
     services: Informer<Service>,
@@ -20,6 +27,7 @@ pub struct EndpointsController {
     endpoints: Informer<Endpoints>,
     client: Client,
     recorder: Recorder,
+    written: Written,
 }
 
 impl EndpointsController {
@@ -30,6 +38,7 @@ impl EndpointsController {
             endpoints: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
+            written: Written::default(),
         }
     }
 }
@@ -60,6 +69,12 @@ impl Controller for EndpointsController {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
+        let revision = self.endpoints.revision();
+        if !self.written.seen(key, &self.endpoints) {
+            // Changes of Endpoints wake no key, or each write would cost another look at the pods.
+            let _either = tokio::time::timeout(CATCH_UP, self.endpoints.seen(revision + 1)).await;
+            return Ok(Next::After(Duration::ZERO));
+        }
         let api = Api::<Endpoints>::namespaced(self.client.clone(), &key.namespace);
         let current = self.endpoints.get_key(key);
         let Some(service) = self.services.get_key(key) else {
@@ -83,7 +98,10 @@ impl Controller for EndpointsController {
             Some(_) => api.replace(&key.name, &PostParams::default(), &new).await,
         };
         match written.map_err(Error::from) {
-            Ok(_) => Ok(Next::by_size(pods.len())),
+            Ok(endpoints) => {
+                self.written.changed(key, &endpoints);
+                Ok(Next::by_size(pods.len()))
+            }
             Err(error) if error.is_namespace_terminating() => Ok(Next::Done),
             Err(error) => {
                 if !error.is_conflict() && !error.is_already_exists() {
