@@ -4,12 +4,15 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::{Endpoints, Service};
 use client::known::KnownPod;
+use client::meta::revision_of;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
-use kube::api::{DeleteParams, PostParams};
+use kube::api::{DeleteParams, PostParams, Preconditions};
+use parking_lot::Mutex;
 
 use crate::common::services;
 use crate::context::Context;
@@ -28,6 +31,8 @@ pub struct EndpointsController {
     client: Client,
     recorder: Recorder,
     written: Written,
+    /// Services that were seen deleted, with the revision of that, until their Endpoints have been looked at.
+    deleted: Arc<Mutex<Vec<(ObjectKey, u64)>>>,
 }
 
 impl EndpointsController {
@@ -39,7 +44,31 @@ impl EndpointsController {
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
             written: Written::default(),
+            deleted: Arc::default(),
         }
+    }
+
+    /// Endpoints go with the Service of their name, whoever wrote them. The server is asked, not the caches: nobody would make them again.
+    async fn follow_deletion(&self, key: &ObjectKey, api: &Api<Endpoints>) -> Result<()> {
+        let last = self.deleted.lock().iter().rfind(|(known, _)| known == key).map(|(_, revision)| *revision);
+        let Some(revision) = last else { return Ok(()) };
+        // What was written after the deletion is meant for something else.
+        if let Some(endpoints) = api.get_opt(&key.name).await?.filter(|found| revision_of(&found.metadata) < revision)
+            && Api::<Service>::namespaced(self.client.clone(), &key.namespace).get_opt(&key.name).await?.is_none()
+        {
+            delete(api, key, &endpoints).await?;
+        }
+        self.deleted.lock().retain(|(known, at)| known != key || *at > revision);
+        Ok(())
+    }
+}
+
+/// Only as they were seen.
+async fn delete(api: &Api<Endpoints>, key: &ObjectKey, endpoints: &Endpoints) -> Result<()> {
+    let only_this = Preconditions { uid: endpoints.metadata.uid.clone(), resource_version: endpoints.metadata.resource_version.clone() };
+    match api.delete(&key.name, &DeleteParams::default().preconditions(only_this)).await.map_err(Error::from) {
+        Err(error) if !error.is_not_found() => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -51,8 +80,14 @@ impl Controller for EndpointsController {
     }
 
     fn watch(&self, queue: &WorkQueue<ObjectKey>) {
-        let services = queue.clone();
-        self.services.on_change(move |delta| services.add(client::key_of(&**delta.object())));
+        let (services, deleted) = (queue.clone(), self.deleted.clone());
+        self.services.on_change(move |delta| {
+            let key = client::key_of(&**delta.object());
+            if let Delta::Deleted(service) = delta {
+                deleted.lock().push((key.clone(), revision_of(&service.metadata)));
+            }
+            services.add(key);
+        });
         let endpoints = queue.clone();
         self.endpoints.on_change(move |delta| {
             if let Delta::Deleted(endpoints_object) = delta {
@@ -76,18 +111,16 @@ impl Controller for EndpointsController {
             return Ok(Next::After(Duration::ZERO));
         }
         let api = Api::<Endpoints>::namespaced(self.client.clone(), &key.namespace);
+        self.follow_deletion(key, &api).await?;
         let current = self.endpoints.get_key(key);
         let Some(service) = self.services.get_key(key) else {
             // Only what belonged to a Service: others, such as leader election records, are not ours.
             let ours =
-                current.is_some_and(|current| current.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(plan::MANAGED_BY)));
-            if !ours {
-                return Ok(Next::Done);
+                current.filter(|current| current.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(plan::MANAGED_BY)));
+            if let Some(endpoints) = ours {
+                delete(&api, key, &endpoints).await?;
             }
-            return match api.delete(&key.name, &DeleteParams::default()).await.map_err(Error::from) {
-                Err(error) if !error.is_not_found() => Err(error),
-                _ => Ok(Next::Done),
-            };
+            return Ok(Next::Done);
         };
         let Some(selector) = services::selector(&service) else { return Ok(Next::Done) };
         let pods: Vec<_> =
