@@ -174,9 +174,18 @@ pub fn claim(claim: &PersistentVolumeClaim) -> Usage {
     usage
 }
 
-/// Whether the scopes of a quota, if it has any, choose the pod. Only pods are chosen by scopes.
-pub fn chooses_pod(spec: &ResourceQuotaSpec, pod: &Pod) -> bool {
-    scopes(spec).iter().all(|scope| is_in(pod, scope))
+/// An object as scopes see it.
+#[derive(Clone, Copy)]
+pub enum Scoped<'a> {
+    Pod(&'a Pod),
+    Claim(&'a PersistentVolumeClaim),
+    /// In no scope.
+    Other,
+}
+
+/// Whether the scopes of a quota, if it has any, choose the object.
+pub fn chooses(spec: &ResourceQuotaSpec, object: Scoped<'_>) -> bool {
+    scopes(spec).iter().all(|scope| is_in(object, scope))
 }
 
 /// Both ways to write them as one.
@@ -189,8 +198,12 @@ pub fn scopes(spec: &ResourceQuotaSpec) -> Vec<ScopedResourceSelectorRequirement
     plain.chain(spec.scope_selector.iter().flat_map(|s| s.match_expressions.iter().flatten()).cloned()).collect()
 }
 
-pub fn is_in(pod: &Pod, scope: &ScopedResourceSelectorRequirement) -> bool {
-    in_scope(pod, &scope.scope_name, &scope.operator, scope.values.as_deref().unwrap_or_default())
+pub fn is_in(object: Scoped<'_>, scope: &ScopedResourceSelectorRequirement) -> bool {
+    match object {
+        Scoped::Pod(pod) => pod.spec.as_ref().is_some_and(|spec| pod_is_in(spec, scope)),
+        Scoped::Claim(claim) => scope.scope_name == "VolumeAttributesClass" && claim_is_in(claim, scope),
+        Scoped::Other => false,
+    }
 }
 
 pub fn has_scopes(spec: &ResourceQuotaSpec) -> bool {
@@ -198,24 +211,37 @@ pub fn has_scopes(spec: &ResourceQuotaSpec) -> bool {
         || spec.scope_selector.as_ref().and_then(|s| s.match_expressions.as_ref()).is_some_and(|e| !e.is_empty())
 }
 
-fn in_scope(pod: &Pod, scope: &str, operator: &str, values: &[String]) -> bool {
-    let Some(spec) = &pod.spec else { return false };
-    match scope {
+fn selects(scope: &ScopedResourceSelectorRequirement, class: Option<&str>) -> bool {
+    let is_named = scope.values.iter().flatten().any(|value| Some(value.as_str()) == class);
+    match scope.operator.as_str() {
+        "Exists" => class.is_some(),
+        "DoesNotExist" => class.is_none(),
+        "In" => is_named,
+        "NotIn" => !is_named,
+        _ => false,
+    }
+}
+
+/// While its volume is being changed a claim counts for each class: the one it asks for, the one it has and the one under way.
+fn claim_is_in(claim: &PersistentVolumeClaim, scope: &ScopedResourceSelectorRequirement) -> bool {
+    let status = claim.status.as_ref();
+    let classes = [
+        claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref()),
+        status.and_then(|status| status.current_volume_attributes_class_name.as_deref()),
+        status.and_then(|status| status.modify_volume_status.as_ref()?.target_volume_attributes_class_name.as_deref()),
+    ];
+    let mut classes = classes.into_iter().flatten().filter(|class| !class.is_empty()).peekable();
+    if classes.peek().is_none() { selects(scope, None) } else { classes.any(|class| selects(scope, Some(class))) }
+}
+
+fn pod_is_in(spec: &PodSpec, scope: &ScopedResourceSelectorRequirement) -> bool {
+    match scope.scope_name.as_str() {
         "Terminating" => spec.active_deadline_seconds.is_some_and(|seconds| seconds >= 0),
         "NotTerminating" => spec.active_deadline_seconds.is_none(),
         "BestEffort" => is_best_effort(spec),
         "NotBestEffort" => !is_best_effort(spec),
         "CrossNamespacePodAffinity" => crosses_namespaces(spec),
-        "PriorityClass" => {
-            let class = spec.priority_class_name.as_deref().filter(|class| !class.is_empty());
-            match operator {
-                "Exists" => class.is_some(),
-                "DoesNotExist" => class.is_none(),
-                "In" => class.is_some_and(|class| values.iter().any(|v| v == class)),
-                "NotIn" => !class.is_some_and(|class| values.iter().any(|v| v == class)),
-                _ => false,
-            }
-        }
+        "PriorityClass" => selects(scope, spec.priority_class_name.as_deref().filter(|class| !class.is_empty())),
         _ => false,
     }
 }
@@ -348,7 +374,7 @@ mod tests {
     fn scopes_choose() {
         let check = |scope: serde_json::Value, pod: serde_json::Value, expected: bool| {
             let spec: ResourceQuotaSpec = serde_json::from_value(scope.clone()).unwrap();
-            assert_eq!(chooses_pod(&spec, &a_pod(pod)), expected, "{scope}");
+            assert_eq!(chooses(&spec, Scoped::Pod(&a_pod(pod))), expected, "{scope}");
         };
         let plain = || serde_json::json!({"spec": {"containers": [{"name": "c"}]}});
         check(serde_json::json!({}), plain(), true);
@@ -370,5 +396,29 @@ mod tests {
         check(&["pods", "requests.ephemeral-storage"], two(), None);
         let (container, whole) = (serde_json::json!({"name": "c"}), serde_json::json!({"requests": {"cpu": "1"}}));
         check(&["requests.cpu"], serde_json::json!({"containers": [container], "resources": whole}), None);
+    }
+
+    #[test]
+    fn claims_are_chosen_by_any_of_their_classes() {
+        let check = |scope: &str, operator: &str, claim: &serde_json::Value, expected: bool| {
+            let scope = serde_json::json!({"scopeName": scope, "operator": operator, "values": ["gold"]});
+            let chosen = is_in(Scoped::Claim(&serde_json::from_value(claim.clone()).unwrap()), &serde_json::from_value(scope).unwrap());
+            assert_eq!(chosen, expected, "{operator} {claim}");
+        };
+        let none = serde_json::json!({"spec": {"volumeAttributesClassName": ""}});
+        let gold = serde_json::json!({"spec": {"volumeAttributesClassName": "gold"}});
+        let leaving =
+            serde_json::json!({"spec": {"volumeAttributesClassName": "tin"}, "status": {"currentVolumeAttributesClassName": "gold"}});
+        for (operator, expected) in [
+            ("In", [false, true, true]),
+            ("NotIn", [true, false, true]),
+            ("Exists", [false, true, true]),
+            ("DoesNotExist", [true, false, false]),
+        ] {
+            for (claim, expected) in [&none, &gold, &leaving].into_iter().zip(expected) {
+                check("VolumeAttributesClass", operator, claim, expected);
+            }
+        }
+        check("PriorityClass", "NotIn", &none, false);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use api::core::v1::{ConfigMap, Namespace, ResourceQuota, ServiceAccount};
+use api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim, ResourceQuota, ServiceAccount};
 use apiserver::{ApiServer, Options};
 use client::{Client, InProcessUser};
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
@@ -64,6 +64,14 @@ impl Servers {
             // A list waits for the cache, which admission reads; a get would ask the store.
             Api::<ResourceQuota>::namespaced(client.clone(), NAMESPACE).list(&ListParams::default()).await.unwrap();
         }
+    }
+
+    /// A quota of any kind, of which nothing is used yet.
+    async fn unused(&self, spec: Value, name: &str) {
+        let status = json!({"status": {"hard": spec["hard"], "used": {name: "0"}}});
+        self.quotas().create(&PostParams::default(), &from(json!({"metadata": {"name": "q"}, "spec": spec}))).await.unwrap();
+        self.quotas().patch_status("q", &PatchParams::default(), &Patch::Merge(status)).await.unwrap();
+        self.quotas().list(&ListParams::default()).await.unwrap();
     }
 
     /// What the controller writes when it has counted.
@@ -178,4 +186,29 @@ async fn how_much_a_quota_costs() {
         let per_second = 2000.0 / started.elapsed().as_secs_f64();
         println!("{quotas} quotas: {made} made, {} refused, {per_second:.0}/s", refused.len());
     }
+}
+
+#[tokio::test]
+async fn claims_are_charged_to_the_quota_of_their_attributes_class() {
+    let servers = servers(1).await;
+    let scope = json!({"matchExpressions": [{"scopeName": "VolumeAttributesClass", "operator": "In", "values": ["gold"]}]});
+    servers.unused(json!({"hard": {"requests.storage": "1Gi"}, "scopeSelector": scope}), "requests.storage").await;
+    let claims = Api::<PersistentVolumeClaim>::namespaced(servers.clients[0].clone(), NAMESPACE);
+    let create = async |name: &str, class: &str| {
+        let resources = json!({"requests": {"storage": "1Gi"}});
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": resources, "volumeAttributesClassName": class});
+        claims.create(&PostParams::default(), &from(json!({"metadata": {"name": name}, "spec": spec}))).await
+    };
+    create("a", "gold").await.unwrap();
+    create("b", "tin").await.unwrap();
+    let full = "exceeded quota: q, requested: requests.storage=1Gi, used: requests.storage=1Gi";
+    let refused = create("c", "gold").await.unwrap_err().to_string();
+    assert!(refused.contains(full), "{refused}");
+    // Only a bound claim may change its class.
+    let (params, bound) = (PatchParams::default(), Patch::Merge(json!({"status": {"phase": "Bound"}})));
+    claims.patch_status("a", &params, &bound).await.unwrap();
+    claims.patch_status("b", &params, &bound).await.unwrap();
+    let gilded = Patch::Merge(json!({"spec": {"volumeAttributesClassName": "gold"}}));
+    let refused = claims.patch("b", &params, &gilded).await.unwrap_err().to_string();
+    assert!(refused.contains(full), "{refused}");
 }

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuotaSpec, Service};
 use api::quantity::{Amount, Format};
-use api::quota::{self, Usage};
+use api::quota::{self, Scoped, Usage};
 use client::{Api, Client, Object};
 use kube::api::ListParams;
 use kube::core::NamespaceResourceScope;
@@ -34,16 +34,21 @@ impl Counter {
     /// What the objects of a resource use of a quota; nothing if the resource is unknown.
     pub async fn usage(&self, namespace: &str, quota: &ResourceQuotaSpec, counted: &Counted) -> Result<Option<Usage>> {
         let (group, resource) = (counted.0.as_str(), counted.1.as_str());
-        if quota::has_scopes(quota) && (group, resource) != ("", "pods") {
+        if quota::has_scopes(quota) && !matches!((group, resource), ("", "pods" | "persistentvolumeclaims")) {
             return Ok(Some(Usage::new()));
         }
         let now = base::clock::now();
         Ok(Some(match (group, resource) {
             ("", "pods") => {
-                self.sum(namespace, |pod: &Pod| if quota::chooses_pod(quota, pod) { quota::pod(pod, now) } else { Usage::new() }).await?
+                self.sum(namespace, |pod: &Pod| if quota::chooses(quota, Scoped::Pod(pod)) { quota::pod(pod, now) } else { Usage::new() })
+                    .await?
             }
             ("", "services") => self.sum::<Service>(namespace, quota::service).await?,
-            ("", "persistentvolumeclaims") => self.sum::<PersistentVolumeClaim>(namespace, quota::claim).await?,
+            ("", "persistentvolumeclaims") => {
+                let is_chosen = |claim: &PersistentVolumeClaim| quota::chooses(quota, Scoped::Claim(claim));
+                self.sum(namespace, |claim: &PersistentVolumeClaim| if is_chosen(claim) { quota::claim(claim) } else { Usage::new() })
+                    .await?
+            }
             _ => {
                 let Some(known) = self.resource(counted).await? else { return Ok(None) };
                 match number(&known.in_namespace(&self.client, namespace)).await {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::core::v1::{Pod, ResourceQuota, ScopedResourceSelectorRequirement};
-use api::quota::{self, Usage};
+use api::core::v1::{ResourceQuota, ScopedResourceSelectorRequirement};
+use api::quota::{self, Scoped, Usage};
 use api::{Reason, StatusError};
 use serde::Deserialize;
 
@@ -44,18 +44,22 @@ impl Configuration {
     }
 
     /// Refuses what is limited and in no quota.
-    pub fn check(&self, request: &AdmissionRequest<'_>, used: &Usage, quotas: &[Arc<ResourceQuota>]) -> Result<(), StatusError> {
+    pub fn check(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: Scoped<'_>,
+        used: &Usage,
+        quotas: &[Arc<ResourceQuota>],
+    ) -> Result<(), StatusError> {
         if self.is_empty() || used.values().all(|amount| amount.sign() <= 0) {
             return Ok(());
         }
-        let pod = request.get::<Pod>();
-        let open = self.uncovered_names(request, used, quotas, pod);
+        let open = self.uncovered_names(request, used, quotas, object);
         if !open.is_empty() {
             return Err(forbid(request, format!("insufficient quota to consume: {}", open.into_iter().collect::<Vec<_>>().join(","))));
         }
-        let Some(pod) = pod else { return Ok(()) };
-        let limited = self.limited_resources.iter().flat_map(|l| &l.match_scopes).filter(|scope| quota::is_in(pod, scope));
-        let open: Vec<_> = limited.filter(|scope| !quotas.iter().any(|quota| has_scope(quota, pod, &scope.scope_name))).collect();
+        let limited = self.limited_resources.iter().flat_map(|l| &l.match_scopes).filter(|scope| quota::is_in(object, scope));
+        let open: Vec<_> = limited.filter(|scope| !quotas.iter().any(|quota| has_scope(quota, object, &scope.scope_name))).collect();
         if open.is_empty() {
             return Ok(());
         }
@@ -68,7 +72,7 @@ impl Configuration {
         request: &AdmissionRequest<'_>,
         used: &Usage,
         quotas: &[Arc<ResourceQuota>],
-        pod: Option<&Pod>,
+        object: Scoped<'_>,
     ) -> BTreeSet<String> {
         let own = self
             .limited_resources
@@ -77,17 +81,17 @@ impl Configuration {
         let parts: Vec<&str> = own.flat_map(|l| l.match_contains.iter().map(String::as_str)).collect();
         let names = used.iter().filter(|(name, amount)| amount.sign() > 0 && parts.iter().any(|part| name.contains(part)));
         let covers = |quota: &ResourceQuota, name: &str| {
-            let chosen = quota.spec.as_ref().is_some_and(|s| !quota::has_scopes(s) || pod.is_some_and(|pod| quota::chooses_pod(s, pod)));
+            let chosen = quota.spec.as_ref().is_some_and(|s| quota::chooses(s, object));
             chosen && quota.status.as_ref().and_then(|s| s.hard.as_ref()).is_some_and(|hard| hard.contains_key(name))
         };
         names.map(|(name, _)| name.to_string()).filter(|name| !quotas.iter().any(|quota| covers(quota, name))).collect()
     }
 }
 
-/// Whether a quota speaks of the scope, and the pod is in it.
-fn has_scope(quota: &ResourceQuota, pod: &Pod, name: &str) -> bool {
+/// Whether a quota speaks of the scope, and the object is in it.
+fn has_scope(quota: &ResourceQuota, object: Scoped<'_>, name: &str) -> bool {
     let Some(spec) = &quota.spec else { return false };
-    quota::scopes(spec).iter().any(|scope| scope.scope_name == name && quota::is_in(pod, scope))
+    quota::scopes(spec).iter().any(|scope| scope.scope_name == name && quota::is_in(object, scope))
 }
 
 #[cfg(test)]

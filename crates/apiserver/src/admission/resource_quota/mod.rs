@@ -10,7 +10,7 @@ use std::sync::Arc;
 use api::StatusError;
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use api::quantity::Amount;
-use api::quota::{self, Usage};
+use api::quota::{self, Scoped, Usage};
 use base::Boxed;
 
 pub use self::ledger::Charge;
@@ -30,18 +30,18 @@ impl ResourceQuotas {
         Self { ledger: Ledger::new(objects.clone()), objects, configuration }
     }
 
-    /// What the write adds, and the quotas that limit something of it.
-    fn concerned(&self, request: &AdmissionRequest<'_>) -> Result<(Usage, Vec<String>), StatusError> {
+    /// The quotas that limit something of the write, and what it adds to each.
+    fn concerned(&self, request: &AdmissionRequest<'_>) -> Result<Vec<(String, Usage)>, StatusError> {
         let quotas: Vec<Arc<ResourceQuota>> = self.objects.list(Some(request.namespace));
         let matters = !quotas.is_empty() || !self.configuration.is_empty();
-        let Some(new) = request.new_object().filter(|_| matters) else { return Ok(Default::default()) };
+        let Some(new) = request.new_object().filter(|_| matters) else { return Ok(Vec::new()) };
         let delta = added(request, new);
-        self.configuration.check(request, &delta, &quotas)?;
-        let mut names = Vec::new();
+        self.configuration.check(request, scoped(new), &delta, &quotas)?;
+        let mut charges = Vec::new();
         for quota in quotas {
             let Some(spec) = &quota.spec else { continue };
             let pod = new.get::<Pod>();
-            if quota::has_scopes(spec) && !pod.is_some_and(|pod| quota::chooses_pod(spec, pod)) {
+            if !quota::chooses(spec, scoped(new)) {
                 continue;
             }
             let hard: Vec<&str> = quota.status.iter().flat_map(|s| s.hard.iter().flatten()).map(|(name, _)| name.as_str()).collect();
@@ -51,23 +51,32 @@ impl ResourceQuotas {
             {
                 return Err(forbid(request, format!("failed quota: {name}: {cause}")));
             }
+            // What an update brings into a scope has not been counted there.
+            let enters = request.old_object().is_some_and(|old| !quota::chooses(spec, scoped(old)));
+            let delta = if enters { usage(request, new) } else { delta.clone() };
             if delta.keys().any(|name| hard.contains(&name.as_str())) {
-                names.push(name.to_owned());
+                charges.push((name.to_owned(), delta));
             }
         }
-        Ok((delta, names))
+        Ok(charges)
     }
 }
 
 /// Whether the write can change what counts: of pods nothing but their resources, which is a subresource (`Handles` of the evaluators).
 fn counts(request: &AdmissionRequest<'_>) -> bool {
-    let is_pod = request.info.group.is_empty() && request.info.resource == "pods";
+    let is = |resource: &str| request.info.group.is_empty() && request.info.resource == resource;
     match request.operation {
         Operation::Create => request.subresource.is_empty(),
-        Operation::Update if is_pod => request.subresource == "resize",
+        Operation::Update if is("pods") => request.subresource == "resize",
+        // The status names classes that scopes choose by.
+        Operation::Update if is("persistentvolumeclaims") => request.subresource.is_empty() || request.subresource == "status",
         Operation::Update => request.subresource.is_empty(),
         _ => false,
     }
+}
+
+fn scoped(object: &dyn kinds::Object) -> Scoped<'_> {
+    object.get::<Pod>().map(Scoped::Pod).or(object.get::<PersistentVolumeClaim>().map(Scoped::Claim)).unwrap_or(Scoped::Other)
 }
 
 fn usage(request: &AdmissionRequest<'_>, object: &dyn kinds::Object) -> Usage {
@@ -109,8 +118,8 @@ impl Plugin for ResourceQuotas {
             if request.namespace.is_empty() || !counts(request) {
                 return Ok(());
             }
-            let (delta, names) = self.concerned(request)?;
-            let charged = names.iter().map(|name| self.ledger.charge(request.namespace, name, &delta, request.dry_run));
+            let concerned = self.concerned(request)?;
+            let charged = concerned.iter().map(|(name, delta)| self.ledger.charge(request.namespace, name, delta, request.dry_run));
             // All of them, then the first refusal by name: what others have taken is given back when it is dropped.
             for charge in futures::future::join_all(charged).await {
                 match charge {
