@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     Container, PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ResourceQuotaSpec, ResourceRequirements,
     ScopedResourceSelectorRequirement, Service,
 };
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::quantity::{Amount, Format, parse};
@@ -36,11 +37,19 @@ pub fn add_all(sum: &mut Usage, more: Usage) {
 /// Core resources that have a plain name for their count from before there was `count/`.
 const PLAIN: &[&str] = &["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 
+/// After the name of a DeviceClass.
+const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
+/// As many devices as one allocation holds: what a request for all of them may come to.
+const ALL_DEVICES: i64 = 32;
+
 /// The group and resource of the objects that a quota's name counts: `count/deployments.apps` Deployments, `requests.cpu` pods.
 pub fn counts(name: &str) -> Option<(&str, &str)> {
     if let Some(qualified) = name.strip_prefix("count/") {
         let (resource, group) = qualified.split_once('.').unwrap_or((qualified, ""));
         return Some((group, resource));
+    }
+    if name.ends_with(DEVICES) {
+        return Some(("resource.k8s.io", "resourceclaims"));
     }
     let resource = match name {
         plain if PLAIN.contains(&plain) => plain,
@@ -170,6 +179,23 @@ pub fn claim(claim: &PersistentVolumeClaim) -> Usage {
         if let Some(amount) = storage {
             add(&mut usage, format!("{class}.storageclass.storage.k8s.io/requests.storage"), amount);
         }
+    }
+    usage
+}
+
+/// The devices that it may get, by class. Of a request's alternatives only one is met, so each class counts with its largest.
+pub fn resource_claim(claim: &ResourceClaim) -> Usage {
+    let mut usage = count("resource.k8s.io", "resourceclaims");
+    for request in claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten()) {
+        let exact = request.exactly.iter().map(|one| (&one.device_class_name, &one.allocation_mode, one.count));
+        let alternatives = request.first_available.iter().flatten().map(|one| (&one.device_class_name, &one.allocation_mode, one.count));
+        let mut most = Usage::new();
+        for (class, mode, number) in exact.chain(alternatives) {
+            let number = if mode.as_deref() == Some("All") { ALL_DEVICES } else { number.unwrap_or(1) };
+            let known = most.entry(format!("{class}{DEVICES}")).or_default();
+            *known = Amount::from_int(number.max(known.value()), Format::DecimalSi);
+        }
+        add_all(&mut usage, most);
     }
     usage
 }
@@ -350,6 +376,7 @@ mod tests {
         check("requests.storage", Some(("", "persistentvolumeclaims")));
         check("fast.storageclass.storage.k8s.io/requests.storage", Some(("", "persistentvolumeclaims")));
         check("requests.example.com/gpu", Some(("", "pods")));
+        check("gpu.deviceclass.resource.k8s.io/devices", Some(("resource.k8s.io", "resourceclaims")));
         check("example.com/gpu", None);
     }
 
@@ -420,5 +447,15 @@ mod tests {
             }
         }
         check("PriorityClass", "NotIn", &none, false);
+    }
+
+    #[test]
+    fn resource_claims_count_the_most_that_they_may_get() {
+        let of = |class: &str, count: i64| serde_json::json!({"name": "s", "deviceClassName": class, "count": count});
+        let requests = serde_json::json!([{"name": "a", "exactly": {"deviceClassName": "gpu", "count": 2}},
+            {"name": "b", "firstAvailable": [of("gpu", 1), of("gpu", 3), of("nic", 1)]},
+            {"name": "c", "exactly": {"deviceClassName": "nic", "allocationMode": "All"}}]);
+        let made = serde_json::from_value(serde_json::json!({"metadata": {}, "spec": {"devices": {"requests": requests}}})).unwrap();
+        assert_eq!(show(&resource_claim(&made)), format!("count/resourceclaims.resource.k8s.io=1,gpu{DEVICES}=5,nic{DEVICES}=33"));
     }
 }

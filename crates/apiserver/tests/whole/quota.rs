@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim, ResourceQuota, ServiceAccount};
+use api::resource::v1::ResourceClaim;
 use apiserver::{ApiServer, Options};
 use client::{Client, InProcessUser};
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
@@ -211,4 +212,20 @@ async fn claims_are_charged_to_the_quota_of_their_attributes_class() {
     let gilded = Patch::Merge(json!({"spec": {"volumeAttributesClassName": "gold"}}));
     let refused = claims.patch("b", &params, &gilded).await.unwrap_err().to_string();
     assert!(refused.contains(full), "{refused}");
+}
+
+#[tokio::test]
+async fn devices_are_charged_by_their_class() {
+    const GPUS: &str = "gpu.deviceclass.resource.k8s.io/devices";
+    let servers = servers(1).await;
+    servers.unused(json!({"hard": {GPUS: "3"}}), GPUS).await;
+    let claims = Api::<ResourceClaim>::namespaced(servers.clients[0].clone(), NAMESPACE);
+    let create = async |name: &str, class: &str| {
+        let devices = json!({"requests": [{"name": "r", "exactly": {"deviceClassName": class, "count": 2}}]});
+        claims.create(&PostParams::default(), &from(json!({"metadata": {"name": name}, "spec": {"devices": devices}}))).await
+    };
+    create("a", "gpu").await.unwrap();
+    create("b", "nic").await.unwrap();
+    let refused = create("c", "gpu").await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("exceeded quota: q, requested: {GPUS}=2, used: {GPUS}=2, limited: {GPUS}=3")), "{refused}");
 }

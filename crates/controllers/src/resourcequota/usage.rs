@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuotaSpec, Service};
 use api::quantity::{Amount, Format};
 use api::quota::{self, Scoped, Usage};
+use api::resource::v1::ResourceClaim;
 use client::{Api, Client, Object};
 use kube::api::ListParams;
 use kube::core::NamespaceResourceScope;
@@ -48,6 +49,10 @@ impl Counter {
                 let is_chosen = |claim: &PersistentVolumeClaim| quota::chooses(quota, Scoped::Claim(claim));
                 self.sum(namespace, |claim: &PersistentVolumeClaim| if is_chosen(claim) { quota::claim(claim) } else { Usage::new() })
                     .await?
+            }
+            // The group may be switched off.
+            ("resource.k8s.io", "resourceclaims") if self.resource(counted).await?.is_some() => {
+                self.sum::<ResourceClaim>(namespace, quota::resource_claim).await?
             }
             _ => {
                 let Some(known) = self.resource(counted).await? else { return Ok(None) };

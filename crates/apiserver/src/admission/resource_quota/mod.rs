@@ -11,6 +11,7 @@ use api::StatusError;
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use api::quantity::Amount;
 use api::quota::{self, Scoped, Usage};
+use api::resource::v1::ResourceClaim;
 use base::Boxed;
 
 pub use self::ledger::Charge;
@@ -85,6 +86,9 @@ fn usage(request: &AdmissionRequest<'_>, object: &dyn kinds::Object) -> Usage {
     }
     if let Some(service) = object.get::<Service>() {
         return quota::service(service);
+    }
+    if let Some(claim) = object.get::<ResourceClaim>() {
+        return quota::resource_claim(claim);
     }
     match object.get::<PersistentVolumeClaim>() {
         Some(claim) => quota::claim(claim),
