@@ -6,9 +6,9 @@ use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::meta::v1::ObjectMeta;
 use api::scheduling::v1alpha2::PodGroup;
 use api::storage::v1::VolumeAttributesClass;
-use api::volumes::volume_phase;
+use api::volumes::{is_owned_by, volume_phase};
 use client::known::KnownPod;
-use client::{Api, Client, Delta, Informer, ObjectKey, WorkQueue};
+use client::{Api, Client, Informer, ObjectKey, WorkQueue};
 use kube::api::{ListParams, PostParams};
 
 use crate::common::pods;
@@ -51,14 +51,27 @@ pub struct ClaimProtection {
     client: Client,
 }
 
+/// The kubelet is done with it, or it was deleted by force: only finalizers keep it.
+fn is_shut_down(pod: &KnownPod) -> bool {
+    pods::is_terminating(pod) && pod.metadata.deletion_grace_period_seconds == Some(0)
+}
+
+/// A pod without a node does not count: the kubelet starts none whose claim is being deleted. One that is shut down lets go of its own claims, as a
+/// deletion in the foreground waits for them.
+fn holds(pod: &KnownPod, claim: &PersistentVolumeClaim) -> bool {
+    let is_meant = |(name, is_ephemeral): (String, bool)| {
+        claim.metadata.name.as_ref() == Some(&name) && (!is_ephemeral || (is_owned_by(claim, &pod.metadata) && !is_shut_down(pod)))
+    };
+    pod.node_name().is_some() && pod.claims().any(is_meant)
+}
+
 impl ClaimProtection {
     pub fn new(context: &Context) -> Self {
         Self { claims: context.informer(), pods: context.informer(), client: context.client("pvc-protection-controller") }
     }
 
-    /// A pod without a node does not count: the kubelet starts none whose claim is being deleted.
-    async fn is_used(&self, key: &ObjectKey) -> Result<bool> {
-        let uses = |pod: &KnownPod| pod.node_name().is_some() && pod.claims().any(|(name, _)| name == key.name);
+    async fn is_used(&self, key: &ObjectKey, claim: &PersistentVolumeClaim) -> Result<bool> {
+        let uses = |pod: &KnownPod| holds(pod, claim);
         if self.pods.list_in(&key.namespace).iter().any(|pod| uses(pod)) {
             return Ok(true);
         }
@@ -81,7 +94,7 @@ impl Controller for ClaimProtection {
         let on = queue.clone();
         self.pods.on_change(move |delta| {
             let pod = delta.object();
-            if matches!(delta, Delta::Deleted(_)) {
+            if delta.current().is_none_or(|pod| is_shut_down(pod)) {
                 pod.claims().for_each(|(name, _)| on.add(ObjectKey::new(pod.metadata.namespace.clone().unwrap_or_default(), name)));
             }
         });
@@ -95,7 +108,7 @@ impl Controller for ClaimProtection {
         let Some(claim) = self.claims.get_key(key) else { return Ok(Next::Done) };
         let wanted = match change(&claim.metadata, CLAIM_FINALIZER, false) {
             None => return Ok(Next::Done),
-            Some(false) if self.is_used(key).await? => return Ok(Next::Done),
+            Some(false) if self.is_used(key, &claim).await? => return Ok(Next::Done),
             Some(wanted) => wanted,
         };
         let mut claim = PersistentVolumeClaim::clone(&claim);
@@ -323,5 +336,24 @@ mod tests {
         .expect("a claim");
         assert_eq!(classes_of_claim(&claim).collect::<Vec<_>>(), ["b", "a", "c"]);
         assert_eq!(classes_of_claim(&PersistentVolumeClaim::default()).count(), 0);
+    }
+
+    #[test]
+    fn a_pod_that_is_shut_down_lets_go_of_its_own_claims() {
+        let check = |name: &str, owner: &str, grace: Option<i64>, wanted: bool| {
+            let volumes = json!([{"name": "own", "ephemeral": {}}, {"name": "other", "persistentVolumeClaim": {"claimName": "shared"}}]);
+            let time = grace.map(|_| "2026-01-01T00:00:00Z");
+            let meta = json!({"name": "p", "uid": "u", "deletionTimestamp": time, "deletionGracePeriodSeconds": grace});
+            let pod = json!({"metadata": meta, "spec": {"nodeName": "n", "containers": [], "volumes": volumes}});
+            let owners = json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": owner, "controller": true}]);
+            let claim = json!({"metadata": {"name": name, "ownerReferences": owners}});
+            let is_held = holds(&serde_json::from_value(pod).unwrap(), &serde_json::from_value(claim).unwrap());
+            assert_eq!(is_held, wanted, "{name} {owner} {grace:?}");
+        };
+        check("p-own", "u", None, true);
+        check("p-own", "u", Some(30), true);
+        check("p-own", "u", Some(0), false);
+        check("p-own", "stranger", None, false);
+        check("shared", "stranger", Some(0), true);
     }
 }
