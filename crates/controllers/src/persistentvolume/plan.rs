@@ -225,8 +225,8 @@ fn released(volume: &PersistentVolume) -> Plan {
     }
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     let (reason, message) = match reclaim_policy(volume) {
-        // Whoever made the volume removes it.
-        "Delete" if annotation(&volume.metadata, PROVISIONED_BY).is_some() => return Plan::default(),
+        // Whoever made the volume removes it, or its driver, which takes only one that is Released.
+        "Delete" if annotation(&volume.metadata, PROVISIONED_BY).is_some() || volume_spec(volume).csi.is_some() => return Plan::default(),
         "Delete" => {
             ("VolumeFailedDelete", format!("error getting deleter volume plugin for volume {name:?}: no deletable volume plugin matched"))
         }

@@ -115,6 +115,14 @@ fn bound_and_released() {
 }
 
 #[test]
+fn a_static_volume_of_a_driver_waits_for_its_deleter() {
+    let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "csi": {"driver": "d", "volumeHandle": "h"},
+        "claimRef": {"namespace": "n", "name": "c", "uid": "c1"}});
+    let (_, left) = settle(None, volume("v", "9Gi", json!({"spec": spec})));
+    assert_eq!(volume_phase(&left), "Released");
+}
+
+#[test]
 fn a_volume_of_another_claim() {
     let other = json!({"spec": {"claimRef": {"namespace": "n", "name": "other", "uid": "o"}}});
     let named = claim(json!({"spec": {"volumeName": "v"}}));
