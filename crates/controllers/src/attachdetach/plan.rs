@@ -42,6 +42,19 @@ pub fn volume_of(attachment: &VolumeAttachment) -> &str {
     attachment.spec.source.persistent_volume_name.as_deref().unwrap_or_default()
 }
 
+/// What the volume's attachment to the node is called.
+fn id_of(volume: &PersistentVolume, node: &str) -> Option<String> {
+    source(volume).map(|(driver, handle)| plugins::volumes::attachment(driver, handle, node))
+}
+
+/// Whether it is one as this controller makes them. The shape of its name must tell: the handle that is hashed in it goes with the volume.
+fn is_own(attachment: &VolumeAttachment, volume: Option<&PersistentVolume>) -> bool {
+    let hash = attachment.metadata.name.as_deref().and_then(|name| name.strip_prefix("csi-"));
+    hash.is_some_and(|hash| hash.len() == 64 && hash.bytes().all(|digit| digit.is_ascii_hexdigit()))
+        && !volume_of(attachment).is_empty()
+        && volume.is_none_or(|volume| source(volume).is_some())
+}
+
 /// Whether several nodes may have the volume (IsMultiAttachAllowed).
 fn is_for_many(volume: &PersistentVolume) -> bool {
     let modes = volume_spec(volume).access_modes.as_deref().unwrap_or_default();
@@ -59,7 +72,8 @@ pub fn plan(
     let mut plan = Plan::default();
     for volume in wanted.iter().map(|wanted| &*wanted.volume) {
         let Some((driver, handle)) = source(volume) else { continue };
-        if here.iter().any(|(attachment, _)| volume_of(attachment) == name_of(volume)) {
+        let id = Some(plugins::volumes::attachment(driver, handle, name));
+        if here.iter().any(|(attachment, _)| attachment.metadata.name == id) {
             continue;
         }
         if !is_for_many(volume) && elsewhere(name_of(volume)) {
@@ -67,7 +81,7 @@ pub fn plan(
             continue;
         }
         plan.create.push(VolumeAttachment {
-            metadata: ObjectMeta { name: Some(plugins::volumes::attachment(driver, handle, name)), ..ObjectMeta::default() },
+            metadata: ObjectMeta { name: id, ..ObjectMeta::default() },
             spec: VolumeAttachmentSpec {
                 attacher: driver.to_owned(),
                 node_name: name.to_owned(),
@@ -76,13 +90,20 @@ pub fn plan(
             status: None,
         });
     }
-    let in_use = node.and_then(|node| node.status.as_ref()?.volumes_in_use.as_ref());
-    for (attachment, volume) in here.iter().filter(|(attachment, _)| attachment.metadata.deletion_timestamp.is_none()) {
-        let unique = volume.as_deref().and_then(source).map(|(driver, handle)| plugins::volumes::unique_name(driver, handle));
-        let is_wanted = wanted.iter().any(|wanted| name_of(&wanted.volume) == volume_of(attachment));
-        let is_mounted = in_use.is_some_and(|in_use| in_use.iter().any(|used| Some(used) == unique.as_ref()));
+    let in_use = node.and_then(|node| node.status.as_ref()?.volumes_in_use.as_deref()).unwrap_or_default();
+    let needed: Vec<String> = wanted.iter().filter_map(|wanted| id_of(&wanted.volume, name)).collect();
+    for (attachment, volume) in here {
+        if attachment.metadata.deletion_timestamp.is_some() || !is_own(attachment, volume.as_deref()) {
+            continue;
+        }
         let id = attachment.metadata.name.clone().unwrap_or_default();
-        match (is_wanted, is_mounted) {
+        let is_this = |handle: &str| plugins::volumes::attachment(&attachment.spec.attacher, handle, name) == id;
+        let unique = match volume.as_deref().and_then(source).filter(|(_, handle)| is_this(handle)) {
+            Some((driver, handle)) => Some(plugins::volumes::unique_name(driver, handle)),
+            // The node knows the handle of what it has mounted even when the volume is gone.
+            None => in_use.iter().find(|used| used.split_once('^').is_some_and(|(_, handle)| is_this(handle))).cloned(),
+        };
+        match (needed.contains(&id), unique.as_ref().is_some_and(|unique| in_use.contains(unique))) {
             (false, true) if !force => plan.mounted.push(id),
             (false, _) => {
                 plan.remove.push(id);
@@ -109,8 +130,9 @@ mod tests {
     }
 
     fn attachment(attached: bool) -> Arc<VolumeAttachment> {
+        let name = plugins::volumes::attachment("d", "h", "n");
         let spec = json!({"attacher": "d", "nodeName": "n", "source": {"persistentVolumeName": "pv"}});
-        Arc::new(serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec, "status": {"attached": attached}})).unwrap())
+        Arc::new(serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec, "status": {"attached": attached}})).unwrap())
     }
 
     #[test]
@@ -139,5 +161,24 @@ mod tests {
         let wanted = [Wanted { volume: volume("ReadWriteMany"), users: Vec::new() }];
         let plan = plan(("n", None), &wanted, &[], |_| true, false);
         assert_eq!(plan.create[0].metadata.name, Some(plugins::volumes::attachment("d", "h", "n")));
+    }
+
+    #[test]
+    fn only_its_own_attachments_are_removed() {
+        // Removed, still mounted.
+        let check = |attachment: VolumeAttachment, volume: Option<Arc<PersistentVolume>>, used: &[&str], outcome: [usize; 2]| {
+            let node: Node = serde_json::from_value(json!({"status": {"volumesInUse": used}})).unwrap();
+            let plan = plan(("n", Some(&node)), &[], &[(Arc::new(attachment), volume)], |_| false, false);
+            assert_eq!([plan.remove.len(), plan.mounted.len()], outcome, "{plan:?}");
+        };
+        let own = || VolumeAttachment::clone(&attachment(true));
+        let (mut named, mut inline) = (own(), own());
+        named.metadata.name = Some("by-hand".into());
+        inline.spec.source = VolumeAttachmentSource { persistent_volume_name: None, inline_volume_spec: Some(Default::default()) };
+        check(named.clone(), None, &[], [0, 0]);
+        check(named, Some(volume("ReadWriteOnce")), &[], [0, 0]);
+        check(inline, None, &[], [0, 0]);
+        check(own(), None, &[], [1, 0]);
+        check(own(), None, &["kubernetes.io/csi/d^h"], [0, 1]);
     }
 }
