@@ -38,6 +38,8 @@ struct Memory {
     waiting: HashMap<String, HashSet<String>>,
     /// Since when an attachment is not needed and still mounted.
     mounted: HashMap<String, Instant>,
+    /// What a node had mounted when it was last seen: its machine may outlive the object.
+    in_use: HashMap<String, Vec<String>>,
     /// The last failure of an attachment that was told.
     failures: HashMap<String, String>,
     /// Volumes with the node that gets them, until the cache shows the attachment: two nodes may ask at the same time.
@@ -48,6 +50,35 @@ impl Memory {
     /// Whether the volume goes to another node; if not, it goes to this one.
     fn is_given_to_other(&mut self, volume: &str, node: &str) -> bool {
         self.given.entry(volume.to_owned()).or_insert_with(|| node.to_owned()) != node
+    }
+
+    fn in_use(&mut self, name: &str, node: Option<&Node>) -> Vec<String> {
+        let known = self.in_use.entry(name.to_owned()).or_default();
+        if let Some(node) = node {
+            *known = node.status.as_ref().and_then(|status| status.volumes_in_use.clone()).unwrap_or_default();
+        }
+        known.clone()
+    }
+
+    /// Whether a node will never unmount an attachment: an admin says so, or it had its time and is not healthy, or gone.
+    fn is_given_up(&self, node: Option<&Node>, id: &str, now: Instant) -> bool {
+        if node.is_some_and(|node| taints::of(node).iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service")) {
+            return true;
+        }
+        let conditions = node.and_then(|node| node.status.as_ref()?.conditions.as_deref()).unwrap_or_default();
+        let is_ready = conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        !is_ready && self.mounted.get(id).is_some_and(|&since| now >= since + UNMOUNT)
+    }
+
+    /// Starts and ends the times of a node's attachments; returns when the next one is over.
+    fn time(&mut self, here: &[Arc<VolumeAttachment>], plan: &Plan, now: Instant) -> Option<Duration> {
+        // One that is to be removed keeps its time, as the removal may fail.
+        let ids = here.iter().filter_map(|attachment| attachment.metadata.name.as_ref());
+        for id in ids.filter(|id| !plan.mounted.contains(id) && !plan.remove.contains(id)) {
+            self.mounted.remove(id);
+        }
+        let ends = plan.mounted.iter().map(|id| *self.mounted.entry(id.clone()).or_insert(now) + UNMOUNT);
+        ends.map(|end| if end > now { end - now } else { UNMOUNT }).min()
     }
 }
 
@@ -107,19 +138,6 @@ impl AttachDetach {
             }
         }
         wanted.into_values().collect()
-    }
-
-    /// Whether a node will never unmount what it has: an admin says so, or it was not healthy for long.
-    fn is_given_up(&self, node: Option<&Node>, here: &[Arc<VolumeAttachment>]) -> bool {
-        let Some(node) = node else { return true };
-        if taints::of(node).iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service") {
-            return true;
-        }
-        let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let is_ready = conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        let memory = self.memory.lock();
-        let since = here.iter().filter_map(|attachment| memory.mounted.get(attachment.metadata.name.as_deref()?));
-        !is_ready && since.into_iter().any(|since| since.elapsed() >= UNMOUNT)
     }
 
     fn tell(&self, wanted: &[Wanted], volume: &str, kind: EventType, reason: &str, note: &str) {
@@ -253,6 +271,7 @@ impl Controller for AttachDetach {
             on.add(attachment.spec.node_name.clone());
             memory.lock().given.remove(volume_of(attachment));
             if matches!(delta, Delta::Deleted(_)) {
+                memory.lock().mounted.remove(attachment.metadata.name.as_deref().unwrap_or_default());
                 let waiting = memory.lock().waiting.remove(volume_of(attachment));
                 waiting.into_iter().flatten().for_each(|node| on.add(node));
             }
@@ -269,6 +288,7 @@ impl Controller for AttachDetach {
         let here = self.attachments.by_index(BY_NODE, name);
         let wanted = self.wanted(name);
         if wanted.is_empty() && here.is_empty() {
+            self.memory.lock().in_use.remove(name);
             return Ok(Next::Done);
         }
         let with_volumes: Vec<_> = here.iter().map(|one| (one.clone(), self.volumes.get(None, volume_of(one)))).collect();
@@ -276,8 +296,11 @@ impl Controller for AttachDetach {
             let is_attached = self.attachments.by_index(BY_VOLUME, volume).iter().any(|other| other.spec.node_name != *name);
             is_attached || self.memory.lock().is_given_to_other(volume, name)
         };
-        let force = self.is_given_up(node.as_deref(), &here);
-        let plan = plan::plan((name, node.as_deref()), &wanted, &with_volumes, elsewhere, force);
+        let now = base::clock::monotonic();
+        let in_use = self.memory.lock().in_use(name, node.as_deref());
+        let force = |id: &str| self.memory.lock().is_given_up(node.as_deref(), id, now);
+        let plan = plan::plan((name, &in_use), &wanted, &with_volumes, elsewhere, force);
+        let unmount = self.memory.lock().time(&here, &plan, now);
         if let Some(node) = &node {
             let fresh = self.show(node, &plan.attached).await?;
             for wanted in &wanted {
@@ -292,15 +315,8 @@ impl Controller for AttachDetach {
         self.apply(&plan).await?;
         self.tell_of_taken(name, &wanted, &plan);
         self.tell_of_failures(&wanted, &here);
-        let now = base::clock::monotonic();
-        for id in &plan.mounted {
-            self.memory.lock().mounted.entry(id.clone()).or_insert(now);
-        }
-        Ok(match (plan.taken.is_empty(), plan.mounted.is_empty()) {
-            (false, _) => Next::After(LOOK_AGAIN),
-            (true, false) => Next::After(UNMOUNT),
-            (true, true) => Next::Done,
-        })
+        let again = (!plan.taken.is_empty()).then_some(LOOK_AGAIN);
+        Ok(again.into_iter().chain(unmount).min().into())
     }
 }
 
@@ -314,5 +330,35 @@ mod tests {
         assert!(!memory.is_given_to_other("v", "a") && memory.is_given_to_other("v", "b") && !memory.is_given_to_other("v", "a"));
         memory.given.remove("v");
         assert!(!memory.is_given_to_other("v", "b"));
+    }
+
+    #[test]
+    fn each_attachment_has_its_own_time_to_be_unmounted() {
+        let (mut memory, start) = (Memory::default(), base::clock::monotonic());
+        let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
+        let here = ["a", "b"].map(|id| {
+            let mut attachment = VolumeAttachment::default();
+            attachment.metadata.name = Some(id.into());
+            Arc::new(attachment)
+        });
+        let unneeded = |ids: &[&str]| Plan { mounted: ids.iter().map(|&id| id.to_owned()).collect(), ..Plan::default() };
+        let silent = Node::default();
+        assert_eq!(memory.time(&here, &unneeded(&["a"]), at(0)), Some(UNMOUNT));
+        assert_eq!(memory.time(&here, &unneeded(&["a", "b"]), at(5)), Some(Duration::from_secs(60)));
+        assert!(memory.is_given_up(Some(&silent), "a", at(6)) && !memory.is_given_up(Some(&silent), "b", at(6)));
+        // Wanted again, then not.
+        memory.time(&here, &unneeded(&["b"]), at(6));
+        memory.time(&here, &unneeded(&["a", "b"]), at(7));
+        assert!(!memory.is_given_up(Some(&silent), "a", at(12)) && memory.is_given_up(Some(&silent), "a", at(13)));
+    }
+
+    #[test]
+    fn a_deleted_node_has_time_to_unmount() {
+        let (mut memory, now) = (Memory::default(), base::clock::monotonic());
+        let node: Node = serde_json::from_value(json!({"status": {"volumesInUse": ["v"]}})).unwrap();
+        memory.in_use("n", Some(&node));
+        assert_eq!(memory.in_use("n", None), ["v"]);
+        memory.time(&[], &Plan { mounted: vec!["a".into()], ..Plan::default() }, now);
+        assert!(!memory.is_given_up(None, "a", now) && memory.is_given_up(None, "a", now + UNMOUNT));
     }
 }

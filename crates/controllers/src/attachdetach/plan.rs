@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::core::v1::{AttachedVolume, Node, PersistentVolume};
+use api::core::v1::{AttachedVolume, PersistentVolume};
 use api::meta::v1::ObjectMeta;
 use api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
 use api::volumes::volume_spec;
@@ -61,13 +61,14 @@ fn is_for_many(volume: &PersistentVolume) -> bool {
     modes.is_empty() || modes.iter().any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
 }
 
-/// `here` are the node's attachments, `elsewhere` says whether another node has a volume. `force`: the node will not unmount anything any more.
+/// `in_use` is what the node has mounted, `here` are its attachments, `elsewhere` says whether another node has a volume. `force`: the node will not
+/// unmount that attachment any more.
 pub fn plan(
-    (name, node): (&str, Option<&Node>),
+    (name, in_use): (&str, &[String]),
     wanted: &[Wanted],
     here: &[(Arc<VolumeAttachment>, Option<Arc<PersistentVolume>>)],
     elsewhere: impl Fn(&str) -> bool,
-    force: bool,
+    force: impl Fn(&str) -> bool,
 ) -> Plan {
     let mut plan = Plan::default();
     for volume in wanted.iter().map(|wanted| &*wanted.volume) {
@@ -90,7 +91,6 @@ pub fn plan(
             status: None,
         });
     }
-    let in_use = node.and_then(|node| node.status.as_ref()?.volumes_in_use.as_deref()).unwrap_or_default();
     let needed: Vec<String> = wanted.iter().filter_map(|wanted| id_of(&wanted.volume, name)).collect();
     for (attachment, volume) in here {
         if attachment.metadata.deletion_timestamp.is_some() || !is_own(attachment, volume.as_deref()) {
@@ -104,7 +104,7 @@ pub fn plan(
             None => in_use.iter().find(|used| used.split_once('^').is_some_and(|(_, handle)| is_this(handle))).cloned(),
         };
         match (needed.contains(&id), unique.as_ref().is_some_and(|unique| in_use.contains(unique))) {
-            (false, true) if !force => plan.mounted.push(id),
+            (false, true) if !force(&id) => plan.mounted.push(id),
             (false, _) => {
                 plan.remove.push(id);
                 continue;
@@ -120,7 +120,7 @@ pub fn plan(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -141,9 +141,8 @@ mod tests {
         let check = |wanted: bool, here: Option<bool>, in_use: bool, elsewhere: bool, force: bool, outcome: [usize; 5]| {
             let wanted: Vec<_> = wanted.then(|| Wanted { volume: volume("ReadWriteOnce"), users: Vec::new() }).into_iter().collect();
             let here: Vec<_> = here.map(|attached| (attachment(attached), Some(volume("ReadWriteOnce")))).into_iter().collect();
-            let used: Value = if in_use { json!(["kubernetes.io/csi/d^h"]) } else { json!([]) };
-            let node: Node = serde_json::from_value(json!({"status": {"volumesInUse": used}})).unwrap();
-            let plan = plan(("n", Some(&node)), &wanted, &here, |_| elsewhere, force);
+            let used = Vec::from_iter(in_use.then(|| "kubernetes.io/csi/d^h".to_owned()));
+            let plan = plan(("n", &used), &wanted, &here, |_| elsewhere, |_| force);
             let counts = [plan.create.len(), plan.remove.len(), plan.mounted.len(), plan.attached.len(), plan.taken.len()];
             assert_eq!(counts, outcome, "{plan:?}");
         };
@@ -159,7 +158,7 @@ mod tests {
     #[test]
     fn several_nodes_may_share_what_is_for_many() {
         let wanted = [Wanted { volume: volume("ReadWriteMany"), users: Vec::new() }];
-        let plan = plan(("n", None), &wanted, &[], |_| true, false);
+        let plan = plan(("n", &[]), &wanted, &[], |_| true, |_| false);
         assert_eq!(plan.create[0].metadata.name, Some(plugins::volumes::attachment("d", "h", "n")));
     }
 
@@ -167,8 +166,8 @@ mod tests {
     fn only_its_own_attachments_are_removed() {
         // Removed, still mounted.
         let check = |attachment: VolumeAttachment, volume: Option<Arc<PersistentVolume>>, used: &[&str], outcome: [usize; 2]| {
-            let node: Node = serde_json::from_value(json!({"status": {"volumesInUse": used}})).unwrap();
-            let plan = plan(("n", Some(&node)), &[], &[(Arc::new(attachment), volume)], |_| false, false);
+            let used: Vec<String> = used.iter().map(|&name| name.to_owned()).collect();
+            let plan = plan(("n", &used), &[], &[(Arc::new(attachment), volume)], |_| false, |_| false);
             assert_eq!([plan.remove.len(), plan.mounted.len()], outcome, "{plan:?}");
         };
         let own = || VolumeAttachment::clone(&attachment(true));
