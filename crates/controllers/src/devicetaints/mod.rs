@@ -12,6 +12,7 @@ use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSl
 use api::resource::v1beta2::DeviceTaintRule;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
+use jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -36,6 +37,8 @@ pub struct DeviceTaintEviction {
     rules: Option<Informer<DeviceTaintRule>>,
     /// How many pods went because of a rule, by its name.
     evicted: Mutex<HashMap<String, usize>>,
+    /// Claims whose tolerations are running out, and since when that is known.
+    doomed: Mutex<HashMap<ObjectKey, Timestamp>>,
     client: Client,
     recorder: Recorder,
 }
@@ -63,6 +66,7 @@ impl DeviceTaintEviction {
             slices: context.informer(),
             rules: with_rules.then(|| context.informer()),
             evicted: Mutex::default(),
+            doomed: Mutex::default(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
         }
@@ -83,12 +87,14 @@ impl DeviceTaintEviction {
     }
 
     async fn evict(&self, key: &ObjectKey) -> Result<Next> {
+        let now = base::clock::now();
+        let noticed = self.doomed.lock().remove(key).unwrap_or(now);
         let Some(claim) = self.claims.get_key(key) else { return Ok(Next::Done) };
         let (slices, rules) = (self.slices.list(), self.rules());
-        match (Tainted { slices: &slices, rules: &rules }).left(&claim, base::clock::now()) {
-            None => return Ok(Next::Done),
-            Some(left) if !left.is_zero() => return Ok(Next::After(left)),
-            Some(_) => {}
+        let Some(left) = (Tainted { slices: &slices, rules: &rules, noticed }).left(&claim, now) else { return Ok(Next::Done) };
+        self.doomed.lock().insert(key.clone(), noticed);
+        if !left.is_zero() {
+            return Ok(Next::After(left));
         }
         for pod in self.users(&claim) {
             self.delete(&pod).await?;
@@ -97,6 +103,7 @@ impl DeviceTaintEviction {
                 *self.evicted.lock().entry(name).or_default() += 1;
             }
         }
+        self.doomed.lock().remove(key);
         Ok(Next::Done)
     }
 

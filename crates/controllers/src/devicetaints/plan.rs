@@ -32,17 +32,19 @@ pub fn selected(rule: &DeviceTaintRule, slices: &[Arc<ResourceSlice>]) -> usize 
 pub struct Tainted<'a> {
     pub slices: &'a [Arc<ResourceSlice>],
     pub rules: &'a [Arc<DeviceTaintRule>],
+    /// When the taints came that were stored without a time.
+    pub noticed: Timestamp,
 }
 
 impl Tainted<'_> {
     /// How long the claim's users may stay; `None` for good. The shortest toleration counts, from when its taint was added.
     pub fn left(&self, claim: &ResourceClaim, now: Timestamp) -> Option<Duration> {
-        let ends = results(claim).iter().filter_map(|result| self.end(result, now)).min()?;
+        let ends = results(claim).iter().filter_map(|result| self.end(result)).min()?;
         Some(Duration::from_secs(u64::try_from(ends.saturating_sub(now.as_second())).unwrap_or(0)))
     }
 
     /// In seconds since 1970.
-    fn end(&self, result: &DeviceRequestAllocationResult, now: Timestamp) -> Option<i64> {
+    fn end(&self, result: &DeviceRequestAllocationResult) -> Option<i64> {
         let pool = self.slices.iter().filter(|slice| slice.spec.driver == result.driver && slice.spec.pool.name == result.pool);
         let devices = pool.flat_map(|slice| slice.spec.devices.iter().flatten()).filter(|device| device.name == result.device);
         let all = devices.flat_map(|device| taints(&result.driver, &result.pool, device, self.rules));
@@ -52,7 +54,7 @@ impl Tainted<'_> {
                 [] => 0,
                 some => some.iter().filter_map(|toleration| toleration.toleration_seconds).min()?,
             };
-            let added = taint.time_added.as_ref().map_or(now, |time| time.0).as_second();
+            let added = taint.time_added.as_ref().map_or(self.noticed, |time| time.0).as_second();
             Some(added.saturating_add(seconds.max(0)))
         });
         ends.min()
@@ -124,7 +126,8 @@ mod tests {
             let result = json!({"request": "r", "driver": "d", "pool": "p", "device": device, "tolerations": tolerations});
             let claim = json!({"spec": {}, "status": {"allocation": {"devices": {"results": [result]}}}});
             let slices = [Arc::new(serde_json::from_value::<ResourceSlice>(slice).unwrap())];
-            let tainted = Tainted { slices: &slices, rules: &[Arc::new(rule(NO_EXECUTE))] };
+            let tainted =
+                Tainted { slices: &slices, rules: &[Arc::new(rule(NO_EXECUTE))], noticed: "2026-01-01T00:00:20Z".parse().unwrap() };
             let left = tainted.left(&serde_json::from_value(claim).unwrap(), now);
             assert_eq!(left, wanted.map(Duration::from_secs), "{device} {effect} {tolerations}");
         };
@@ -135,6 +138,8 @@ mod tests {
         check("a", "NoExecute", json!([{"key": "cold", "operator": "Exists"}]), Some(0));
         // Its driver says nothing of this one, but the rule does.
         check("b", "NoSchedule", json!([]), Some(0));
+        // The rule does not say since when.
+        check("b", "NoSchedule", json!([{"key": "hot", "operator": "Exists", "tolerationSeconds": 90}]), Some(50));
     }
 
     #[test]
