@@ -1,8 +1,10 @@
-//! Times that the server writes into a status where its writer gives none. Must not know a clock: the time is passed in.
+//! Times that the server writes into an object where its writer gives none. Must not know a clock: the time is passed in.
 
 use api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
 use api::core::v1::PersistentVolume;
 use api::meta::v1::Time;
+use api::resource::v1::ResourceSlice;
+use api::resource::v1beta2::DeviceTaintRule;
 
 use crate::row::Object;
 
@@ -12,6 +14,22 @@ pub fn set(new: &mut dyn Object, old: &dyn Object, now: &Time) {
         phase(new, old, now);
     } else if let (Some(new), Some(old)) = (new.get_mut::<CertificateSigningRequest>(), old.get::<CertificateSigningRequest>()) {
         conditions(new, old, now);
+    }
+}
+
+/// After a whole object was prepared for its creation or update: tolerations of devices' taints run from these times. Upstream: SetDefaults_DeviceTaint,
+/// and deviceTaintRuleStrategy in pkg/registry/resource/devicetaintrule.
+pub fn taints(new: &mut dyn Object, old: Option<&dyn Object>, now: &Time) {
+    if let Some(slice) = new.get_mut::<ResourceSlice>() {
+        for taint in slice.spec.devices.iter_mut().flatten().flat_map(|device| device.taints.iter_mut().flatten()) {
+            taint.time_added.get_or_insert_with(|| now.clone());
+        }
+    } else if let Some(rule) = new.get_mut::<DeviceTaintRule>() {
+        let (is, was) = (&mut rule.spec.taint, old.and_then(|old| old.get::<DeviceTaintRule>()).map(|old| &old.spec.taint));
+        // A rule that was only tried out must not have used up the tolerations when it begins to evict.
+        if is.time_added.is_none() || was.is_some_and(|was| was.effect != is.effect && was.time_added == is.time_added) {
+            is.time_added = Some(now.clone());
+        }
     }
 }
 
@@ -78,5 +96,28 @@ mod tests {
         check(requests, json!({}), condition(json!({})), full(NOW, NOW));
         check(requests, full(THEN, THEN), condition(json!({})), full(NOW, THEN));
         check(requests, json!({}), full(THEN, THEN), full(THEN, THEN));
+    }
+
+    #[test]
+    fn taints_of_devices() {
+        let stamped = |(version, resource): (&str, &str), new: Value, old: Option<Value>| {
+            let row = crate::find("resource.k8s.io", version, resource).unwrap();
+            let object = |spec: Value| row.from_value(&json!({ "spec": spec })).unwrap();
+            let (mut new, old) = (object(new), old.map(object));
+            taints(new.as_mut(), old.as_deref(), &Time(NOW.parse().unwrap()));
+            new.to_value()["spec"].clone()
+        };
+        let taint = |effect: &str, time: &str| json!({"key": "k", "effect": effect, "timeAdded": time});
+        let undated = json!({"key": "k", "effect": "None"});
+        let pool = json!({"name": "p", "generation": 1, "resourceSliceCount": 1});
+        let slice = json!({"driver": "d", "pool": pool, "devices": [{"name": "a", "taints": [undated, taint("None", THEN)]}]});
+        let slice = stamped(("v1", "resourceslices"), slice, None);
+        assert_eq!(slice["devices"][0]["taints"], json!([taint("None", NOW), taint("None", THEN)]));
+        let rule = |new: Value, old: Option<Value>| {
+            stamped(("v1beta2", "devicetaintrules"), json!({ "taint": new }), old.map(|old| json!({ "taint": old })))["taint"].clone()
+        };
+        assert_eq!(rule(undated, None), taint("None", NOW));
+        assert_eq!(rule(taint("None", THEN), Some(taint("None", THEN))), taint("None", THEN));
+        assert_eq!(rule(taint("NoExecute", THEN), Some(taint("None", THEN))), taint("NoExecute", NOW));
     }
 }
