@@ -17,6 +17,16 @@ use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, te
 use plan::{Free, claims_of, made_for};
 
 const SERVICE_ACCOUNT: &str = "resource-claim-controller";
+const BY_CLAIM: &str = "resourceclaim";
+
+/// A value of `BY_CLAIM`.
+fn claim_key(namespace: Option<&str>, name: &str) -> String {
+    format!("{}/{name}", namespace.unwrap_or_default())
+}
+
+fn by_claim(pod: &KnownPod) -> Vec<String> {
+    plan::shown(pod).filter_map(|(_, claim)| claim).map(|claim| claim_key(pod.metadata.namespace.as_deref(), claim)).collect()
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Key {
@@ -47,9 +57,11 @@ pub struct ResourceClaims {
 
 impl ResourceClaims {
     pub fn new(context: &Context, with_groups: bool) -> Self {
+        let pods = context.informer::<KnownPod>();
+        pods.index(BY_CLAIM, by_claim);
         Self {
             groups: with_groups.then(|| context.informer()),
-            pods: context.informer(),
+            pods,
             claims: context.informer(),
             templates: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
@@ -61,6 +73,10 @@ impl ResourceClaims {
     async fn serve(&self, pod: &KnownPod, key: &ObjectKey) -> Result<()> {
         let mut named = Vec::new();
         for (name, template) in claims_of(pod) {
+            let is_there = |claim: &str| self.claims.get(Some(&key.namespace), claim).is_some_and(|claim| made_for(&claim, pod).is_some());
+            if plan::shown(pod).any(|(known, claim)| known == name && claim.is_none_or(is_there)) {
+                continue;
+            }
             let claim = match self.group_with(pod, name, template) {
                 Some(group) => self
                     .find(&key.namespace, |claim| plan::made_for_group(claim, &group) == Some(name))
@@ -70,10 +86,11 @@ impl ResourceClaims {
                     None => self.make(pod, &key.namespace, name, template).await?,
                 },
             };
-            named.push(json!({"name": name, "resourceClaimName": claim.metadata.name}));
+            if !plan::shown(pod).any(|shown| shown == (name, claim.metadata.name.as_deref())) {
+                named.push(json!({"name": name, "resourceClaimName": claim.metadata.name}));
+            }
         }
-        let shown = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.as_ref()).map_or(0, Vec::len);
-        if named.len() > shown {
+        if !named.is_empty() {
             let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"resourceClaimStatuses": named}});
             let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
             match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(&patch)).await.map_err(Error::from) {
@@ -104,10 +121,12 @@ impl ResourceClaims {
                 Some(claim) => claim,
                 None => self.make(group, &key.namespace, name, template).await?,
             };
-            named.push(json!({"name": name, "resourceClaimName": claim.metadata.name}));
+            let mut shown = group.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
+            if !shown.any(|shown| shown.name == name && shown.resource_claim_name == claim.metadata.name) {
+                named.push(json!({"name": name, "resourceClaimName": claim.metadata.name}));
+            }
         }
-        let shown = group.status.as_ref().and_then(|status| status.resource_claim_statuses.as_ref()).map_or(0, Vec::len);
-        if named.len() > shown {
+        if !named.is_empty() {
             let patch = json!({"metadata": {"uid": group.metadata.uid}, "status": {"resourceClaimStatuses": named}});
             let api = Api::<PodGroup>::namespaced(self.client.clone(), &key.namespace);
             match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(&patch)).await.map_err(Error::from) {
@@ -217,10 +236,17 @@ impl Controller for ResourceClaims {
                 .filter(|claim| uses(claim))
                 .for_each(|claim| on.add(Key::Claim(client::key_of(&**claim))));
         });
-        let on = queue.clone();
+        let (on, pods) = (queue.clone(), self.pods.clone());
         self.claims.on_change(move |delta| {
-            if let Some(claim) = delta.current() {
-                on.add(Key::Claim(client::key_of(&**claim)));
+            let (claim, key) = (delta.object(), client::key_of(&**delta.object()));
+            let users = pods.by_index(BY_CLAIM, &claim_key(Some(&key.namespace), &key.name));
+            // What was made from a template is made again.
+            let is_gone = delta.current().is_none();
+            users.iter().filter(|_| is_gone).for_each(|pod| on.add(Key::Pod(client::key_of(&**pod))));
+            if !is_gone {
+                on.add(Key::Claim(key));
+            } else if let Some(group) = claim.metadata.owner_references.iter().flatten().find(|owner| owner.kind == "PodGroup") {
+                on.add(Key::Group(ObjectKey::new(key.namespace, group.name.clone())));
             }
         });
         if let Some(groups) = &self.groups {
@@ -272,5 +298,53 @@ impl Controller for ResourceClaims {
             }
         }
         Ok(Next::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Tasks;
+    use client::Informers;
+    use client::script::{Script, event};
+    use serde_json::Value;
+
+    use super::*;
+    use crate::context::Clients;
+
+    /// The requests for a pod, with this claim in the cache. `answer` is what the first one gets.
+    async fn served(pod: &Value, claim: &Value, answer: &Value) -> Vec<String> {
+        let (script, tasks) = (Script::new([answer.to_string()]), Tasks::new());
+        let own = script.client();
+        let context = Context::new(Clients::per_controller(Script::new([]).client(), move |_| own.clone()), tasks.clone());
+        let meta = json!({"resourceVersion": "1", "annotations": {"k8s.io/initial-events-end": "true"}});
+        let end = event("BOOKMARK", json!({"kind": "ResourceClaim", "apiVersion": "resource.k8s.io/v1", "metadata": meta}));
+        let caches = Informers::new(Script::new([[event("ADDED", claim.clone()), end].concat()]).client(), tasks);
+        let controller = ResourceClaims { claims: caches.of(), ..ResourceClaims::new(&context, false) };
+        controller.claims.synced().await;
+        controller.serve(&serde_json::from_value(pod.clone()).unwrap(), &ObjectKey::new("n", "p")).await.unwrap();
+        script.requests()
+    }
+
+    fn pod(claim: Value) -> Value {
+        json!({"kind": "Pod", "apiVersion": "v1", "metadata": {"name": "p", "namespace": "n", "uid": "u"},
+            "spec": {"containers": [], "resourceClaims": [claim]}})
+    }
+
+    fn claim() -> Value {
+        let owners = json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u", "controller": true}]);
+        let meta = json!({"name": "c", "namespace": "n", "uid": "c1", "resourceVersion": "1", "ownerReferences": owners,
+            "annotations": {"resource.kubernetes.io/pod-claim-name": "gpu"}});
+        json!({"kind": "ResourceClaim", "apiVersion": "resource.k8s.io/v1", "metadata": meta, "spec": {}})
+    }
+
+    #[tokio::test]
+    async fn a_claim_that_was_made_again_is_named() {
+        let mut pod = pod(json!({"name": "gpu", "resourceClaimTemplateName": "t"}));
+        pod["status"] = json!({"resourceClaimStatuses": [{"name": "gpu", "resourceClaimName": "deleted"}]});
+        assert_eq!(by_claim(&serde_json::from_value(pod.clone()).unwrap()), ["n/deleted"]);
+        let requests = served(&pod, &claim(), &pod).await;
+        assert!(requests.len() == 1 && requests[0].contains(r#""resourceClaimName":"c""#), "{requests:?}");
+        pod["status"]["resourceClaimStatuses"][0]["resourceClaimName"] = "c".into();
+        assert!(served(&pod, &claim(), &pod).await.is_empty());
     }
 }

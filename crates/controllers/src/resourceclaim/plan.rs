@@ -17,6 +17,12 @@ pub fn claims_of(pod: &KnownPod) -> impl Iterator<Item = (&str, &str)> {
     all.filter_map(|claim| Some((claim.name.as_str(), claim.resource_claim_template_name.as_deref()?)))
 }
 
+/// What the pod's status says of the claims that were made: their names in the pod, and their own. `None`: it needs none.
+pub fn shown(pod: &KnownPod) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let all = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
+    all.map(|claim| (claim.name.as_str(), claim.resource_claim_name.as_deref()))
+}
+
 pub fn owner(claim: &ResourceClaim) -> Option<&OwnerReference> {
     claim.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true) && owner.kind == "Pod")
 }
