@@ -4,7 +4,7 @@ mod plan;
 
 use std::sync::Arc;
 
-use api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
+use api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use api::scheduling::v1alpha2::PodGroup;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
@@ -25,7 +25,7 @@ fn claim_key(namespace: Option<&str>, name: &str) -> String {
 }
 
 fn by_claim(pod: &KnownPod) -> Vec<String> {
-    plan::shown(pod).filter_map(|(_, claim)| claim).map(|claim| claim_key(pod.metadata.namespace.as_deref(), claim)).collect()
+    plan::used(pod).map(|claim| claim_key(pod.metadata.namespace.as_deref(), claim)).collect()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -97,6 +97,21 @@ impl ResourceClaims {
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
             }
+        }
+        // With a status that was just written the pod comes again, and names the right claims then.
+        if named.is_empty() { self.reserve(pod, key).await } else { Ok(()) }
+    }
+
+    async fn reserve(&self, pod: &KnownPod, key: &ObjectKey) -> Result<()> {
+        let api = Api::<ResourceClaim>::namespaced(self.client.clone(), &key.namespace);
+        let names: Vec<&str> = plan::used(pod).collect();
+        for name in names {
+            let Some(claim) = self.claims.get(Some(&key.namespace), name).filter(|claim| plan::is_to_reserve(claim, pod)) else { continue };
+            let uid = pod.metadata.uid.clone().unwrap_or_default();
+            let user = ResourceClaimConsumerReference { api_group: None, resource: "pods".into(), name: key.name.clone(), uid };
+            let mut claim = ResourceClaim::clone(&claim);
+            claim.status.get_or_insert_default().reserved_for.get_or_insert_default().push(user);
+            api.replace_status(name, &PostParams::default(), &claim).await?;
         }
         Ok(())
     }
@@ -242,7 +257,7 @@ impl Controller for ResourceClaims {
             let users = pods.by_index(BY_CLAIM, &claim_key(Some(&key.namespace), &key.name));
             // What was made from a template is made again.
             let is_gone = delta.current().is_none();
-            users.iter().filter(|_| is_gone).for_each(|pod| on.add(Key::Pod(client::key_of(&**pod))));
+            users.iter().filter(|pod| is_gone || plan::is_to_reserve(claim, pod)).for_each(|pod| on.add(Key::Pod(client::key_of(&**pod))));
             if !is_gone {
                 on.add(Key::Claim(key));
             } else if let Some(group) = claim.metadata.owner_references.iter().flatten().find(|owner| owner.kind == "PodGroup") {
@@ -346,5 +361,20 @@ mod tests {
         assert!(requests.len() == 1 && requests[0].contains(r#""resourceClaimName":"c""#), "{requests:?}");
         pod["status"]["resourceClaimStatuses"][0]["resourceClaimName"] = "c".into();
         assert!(served(&pod, &claim(), &pod).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_claim_is_reserved_for_a_pod_that_was_not_scheduled() {
+        let (mut pod, mut claim) = (pod(json!({"name": "gpu", "resourceClaimName": "c"})), claim());
+        claim["status"] = json!({"allocation": {}});
+        assert!(served(&pod, &claim, &claim).await.is_empty());
+        pod["spec"]["nodeName"] = "a".into();
+        let requests = served(&pod, &claim, &claim).await;
+        let is_reserved = |request: &String| request.contains("/resourceclaims/c/status") && request.contains("reservedFor");
+        assert!(requests.len() == 1 && is_reserved(&requests[0]), "{requests:?}");
+        for status in [json!({}), json!({"allocation": {}, "reservedFor": [{"resource": "pods", "name": "p", "uid": "u"}]})] {
+            claim["status"] = status;
+            assert!(served(&pod, &claim, &claim).await.is_empty());
+        }
     }
 }

@@ -10,6 +10,8 @@ use client::known::KnownPod;
 const POD_CLAIM: &str = "resource.kubernetes.io/pod-claim-name";
 /// Keeps a claim while it has devices; whoever allocated them set it.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
+/// The API server takes no more in `reservedFor`.
+const MAX_USERS: usize = 256;
 
 /// The pod's claims that are to be made: their names in the pod, and the templates.
 pub fn claims_of(pod: &KnownPod) -> impl Iterator<Item = (&str, &str)> {
@@ -21,6 +23,23 @@ pub fn claims_of(pod: &KnownPod) -> impl Iterator<Item = (&str, &str)> {
 pub fn shown(pod: &KnownPod) -> impl Iterator<Item = (&str, Option<&str>)> {
     let all = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
     all.map(|claim| (claim.name.as_str(), claim.resource_claim_name.as_deref()))
+}
+
+/// The names of all claims that the pod uses, as far as they are known.
+pub fn used(pod: &KnownPod) -> impl Iterator<Item = &str> {
+    let all = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+    all.filter_map(|claim| claim.resource_claim_name.as_deref()).chain(shown(pod).filter_map(|(_, claim)| claim))
+}
+
+/// Whether the claim is yet to be reserved for a pod that came to its node without the scheduler: the kubelet starts it only then.
+pub fn is_to_reserve(claim: &ResourceClaim, pod: &KnownPod) -> bool {
+    let Some(status) = claim.status.as_ref().filter(|status| status.allocation.is_some()) else { return false };
+    let users = status.reserved_for.as_deref().unwrap_or_default();
+    let group = pod.spec.as_ref().and_then(|spec| spec.scheduling_group.as_ref()?.pod_group_name.as_ref());
+    let is_it = |user: &ResourceClaimConsumerReference| {
+        Some(&user.uid) == pod.metadata.uid.as_ref() || (user.resource == "podgroups" && Some(&user.name) == group)
+    };
+    pod.node_name().is_some() && claim.metadata.deletion_timestamp.is_none() && users.len() < MAX_USERS && !users.iter().any(is_it)
 }
 
 pub fn owner(claim: &ResourceClaim) -> Option<&OwnerReference> {
