@@ -80,7 +80,7 @@ impl PodGc {
     }
 
     /// Nodes that have been missing for long enough and that the API does not have either.
-    async fn gone(&self, missing: &HashSet<String>) -> Result<HashSet<String>> {
+    async fn gone(&self, missing: &HashSet<String>) -> HashSet<String> {
         let now = base::clock::monotonic();
         let ripe: Vec<String> = {
             let mut since = self.missing.lock();
@@ -90,11 +90,27 @@ impl PodGc {
         let nodes = Api::<Node>::all(self.client.clone());
         let mut gone = HashSet::new();
         for name in ripe {
-            if nodes.get_opt(&name).await?.is_none() {
-                gone.insert(name);
+            match nodes.get_opt(&name).await {
+                Ok(None) => _ = gone.insert(name),
+                Ok(Some(_)) => {}
+                Err(error) => tracing::warn!(node = name, %error, "cannot tell whether a node is gone"),
             }
         }
-        Ok(gone)
+        gone
+    }
+
+    /// What fails is left to the next pass: as an error it would hold up all other pods, for longer each time.
+    async fn sweep(&self, pods: &[Arc<KnownPod>]) {
+        let nodes = self.nodes.list().into_iter().filter_map(|node| Some((node.metadata.name.clone()?, node))).collect();
+        let plan = plan(pods, &nodes, self.threshold);
+        let gone = self.gone(&plan.missing).await;
+        let mut doomed: Vec<(&KnownPod, bool)> = plan.delete.iter().map(|pod| (&**pod, false)).collect();
+        doomed.extend(pods.iter().filter(|pod| pod.node_name().is_some_and(|name| gone.contains(name))).map(|pod| (&**pod, true)));
+        for (pod, is_orphan) in doomed {
+            if let Err(error) = self.delete(pod, is_orphan.then(|| orphaned(pod))).await {
+                tracing::warn!(pod = %client::key_of(pod), %error, "cannot delete a pod");
+            }
+        }
     }
 
     /// What has not ended fails first: there may be a finalizer, and nobody else who says so. `condition`: why.
@@ -137,24 +153,17 @@ impl Controller for PodGc {
     }
 
     async fn reconcile(&self, _: &&'static str) -> Result<Next> {
-        let pods = self.pods.list();
-        let nodes = self.nodes.list().into_iter().filter_map(|node| Some((node.metadata.name.clone()?, node))).collect();
-        let plan = plan(&pods, &nodes, self.threshold);
-        let gone = self.gone(&plan.missing).await?;
-        for pod in &plan.delete {
-            self.delete(pod, None).await?;
-        }
-        for orphan in pods.iter().filter(|pod| pod.node_name().is_some_and(|name| gone.contains(name))) {
-            self.delete(orphan, Some(orphaned(orphan))).await?;
-        }
+        self.sweep(&self.pods.list()).await;
         Ok(Next::After(INTERVAL))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use client::script::{Script, status};
+
     use super::*;
-    use crate::context::Scripted;
+    use crate::context::{Clients, Scripted};
 
     #[tokio::test]
     async fn pods_are_told_why_they_go() {
@@ -195,5 +204,16 @@ mod tests {
         check(0, &["unscheduled", "stranded"]);
         check(1, &["older", "unscheduled", "stranded"]);
         check(2, &["unscheduled", "stranded"]);
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_cannot_be_deleted_holds_up_no_other() {
+        let script = Script::new([status(403, "Forbidden").to_string(), "{}".to_owned()]);
+        script.code(0, 403);
+        let own = script.client();
+        let context = Context::new(Clients::per_controller(Script::new([]).client(), move |_| own.clone()), base::Tasks::new());
+        PodGc::new(&context, 0).sweep(&["a", "b"].map(|name| pod(name, None, "Failed", true, "1"))).await;
+        let requests = script.requests();
+        assert!(requests.len() == 2 && requests[1].contains("/pods/b"), "{requests:?}");
     }
 }
