@@ -123,9 +123,9 @@ impl NodeLifecycle {
         }
     }
 
-    async fn monitor(&self) -> Result<()> {
-        let nodes = self.nodes.list();
-        for node in self.silent(&nodes) {
+    /// What fails is left to the next pass: as an error it would hold up all other nodes, for longer each time.
+    async fn monitor(&self, nodes: &[Arc<Node>]) {
+        for node in self.silent(nodes) {
             let Some(conditions) = plan::unknown_conditions(&node, base::clock::now()) else { continue };
             let name = node.metadata.name.as_deref().unwrap_or_default();
             tracing::warn!(node = name, "the node stopped posting its status");
@@ -135,17 +135,19 @@ impl NodeLifecycle {
                 .await
                 .map_err(Error::from)
             {
-                Err(error) if !error.is_not_found() => return Err(error),
+                Err(error) if !error.is_not_found() => tracing::warn!(node = name, %error, "cannot write a node's conditions"),
                 _ => {}
             }
         }
-        if self.set_rates(&nodes) {
+        if self.set_rates(nodes) {
             // Some were to be emptied before the last one fell silent.
             for node in nodes.iter().filter(|node| is_emptied(node)) {
-                self.node(node.metadata.name.as_deref().unwrap_or_default()).await?;
+                let name = node.metadata.name.as_deref().unwrap_or_default();
+                if let Err(error) = self.node(name).await {
+                    tracing::warn!(node = name, %error, "cannot write a node's taints");
+                }
             }
         }
-        Ok(())
     }
 
     /// True when no node is ready.
@@ -187,6 +189,7 @@ impl NodeLifecycle {
         let Some(node) = self.nodes.get(None, name) else { return Ok(Next::Done) };
         let execute = plan::wanted_no_execute(&node);
         let emptying = if execute.is_some() { self.emptying(&node) } else { Emptying::Later };
+        let mut failed = None;
         if let Some(taints) = plan::taints(&node, emptying, base::clock::now()) {
             // With the resource version, because the list is replaced as a whole.
             let patch = json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "spec": {"taints": taints}});
@@ -195,32 +198,37 @@ impl NodeLifecycle {
                 .await
                 .map_err(Error::from)
             {
-                Err(error) if !error.is_not_found() => return Err(error),
+                Err(error) if !error.is_not_found() => failed = Some(error),
                 _ => {}
             }
         }
-        if execute.is_some() {
-            self.mark_pods(name).await?;
+        let are_marked = execute.is_none() || self.mark_pods(&self.pods.by_index(BY_NODE, name)).await;
+        if let Some(error) = failed {
+            return Err(error);
         }
         // Waiting for the zone's next turn.
         let waits = emptying == Emptying::Never || emptying == Emptying::Later && !is_emptied(&node);
-        Ok(if execute.is_some() && waits { Next::After(self.settings.monitor_period) } else { Next::Done })
+        Ok(if (execute.is_some() && waits) || !are_marked { Next::After(self.settings.monitor_period) } else { Next::Done })
     }
 
-    /// Pods of a node that is not ready are not ready (`MarkPodsNotReady`).
-    async fn mark_pods(&self, node: &str) -> Result<()> {
-        for pod in self.pods.by_index(BY_NODE, node).iter().filter(|pod| pods::is_ready(pod)) {
+    /// Pods of a node that is not ready are not ready (`MarkPodsNotReady`). False if one is left to be tried again.
+    async fn mark_pods(&self, all: &[Arc<KnownPod>]) -> bool {
+        let mut are_marked = true;
+        for pod in all.iter().filter(|pod| pods::is_ready(pod)) {
             let key = client::key_of(&**pod);
             let condition = json!({"type": "Ready", "status": "False", "lastTransitionTime": Time(base::clock::now())});
             let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": [condition]}});
             let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
             match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map_err(Error::from) {
-                Err(error) if !error.is_not_found() && !error.is_conflict() => return Err(error),
+                Err(error) if !error.is_not_found() && !error.is_conflict() => {
+                    tracing::warn!(pod = %key, %error, "cannot mark a pod as not ready");
+                    are_marked = false;
+                }
                 Err(_) => {}
                 Ok(_) => self.recorder.event(&client::object_ref(&**pod), EventType::Warning, "NodeNotReady", "", "Node is not ready"),
             }
         }
-        Ok(())
+        are_marked
     }
 }
 
@@ -276,10 +284,56 @@ impl Controller for NodeLifecycle {
     async fn reconcile(&self, key: &Key) -> Result<Next> {
         match key {
             Key::Monitor => {
-                self.monitor().await?;
+                self.monitor(&self.nodes.list()).await;
                 Ok(Next::After(self.settings.monitor_period))
             }
             Key::Node(name) => self.node(name).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::{Script, status};
+
+    use super::*;
+    use crate::context::Clients;
+
+    const GRACE: Duration = Duration::from_secs(50);
+
+    /// The first request is refused, the second one answered with an object of this kind.
+    fn refusing(kind: &str) -> (NodeLifecycle, Script) {
+        let answer = json!({"kind": kind, "apiVersion": "v1", "metadata": {"name": "b"}});
+        let script = Script::new([status(403, "Forbidden").to_string(), answer.to_string()]);
+        script.code(0, 403);
+        let own = script.client();
+        let context = Context::new(Clients::per_controller(Script::new([]).client(), move |_| own.clone()), base::Tasks::new());
+        let rates = Rates { normal: 0.1, secondary: 0.01, large_cluster: 50, unhealthy_threshold: 0.55 };
+        let settings = Settings { monitor_period: Duration::from_secs(5), grace_period: GRACE, startup_grace_period: GRACE, rates };
+        (NodeLifecycle::new(&context, settings), script)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_cannot_be_written_holds_up_no_other() {
+        let (controller, script) = refusing("Node");
+        let nodes = ["a", "b"].map(|name| Arc::new(serde_json::from_value::<Node>(json!({"metadata": {"name": name}})).unwrap()));
+        controller.monitor(&nodes).await;
+        tokio::time::sleep(GRACE * 2).await;
+        controller.monitor(&nodes).await;
+        let requests = script.requests();
+        assert!(requests.len() == 2 && requests[1].contains("/nodes/b/status"), "{requests:?}");
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_cannot_be_marked_holds_up_no_other() {
+        let (controller, script) = refusing("Pod");
+        let all = ["a", "b"].map(|name| {
+            let pod =
+                json!({"metadata": {"name": name, "namespace": "n"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+            Arc::new(serde_json::from_value::<KnownPod>(pod).unwrap())
+        });
+        assert!(!controller.mark_pods(&all).await);
+        let requests = script.requests();
+        assert!(requests[1].contains("/pods/b/status"), "{requests:?}");
     }
 }
