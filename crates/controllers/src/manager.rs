@@ -156,7 +156,9 @@ impl ControllerManager {
             options.check_families().map_err(StartError::Families)?;
         }
         let cidrs = options.cluster_cidr.iter().filter(|_| options.allocate_node_cidrs);
-        let ranges = cidrs.map(|cidr| Ranges::new(*cidr, options.node_mask(cidr))).collect::<Result<_, _>>()?;
+        let ranges =
+            cidrs.map(|cidr| Ranges::new(*cidr, options.node_mask(cidr)).map(|all| all.without(&options.service_cluster_ip_range)));
+        let ranges = ranges.collect::<Result<_, _>>()?;
         let signers = signers(&options)?;
         let token_key = options.service_account_private_key_file.as_deref().map(token_key).transpose()?;
         let identity = format!("{host}_{:032x}", rand::random::<u128>());

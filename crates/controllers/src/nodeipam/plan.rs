@@ -9,8 +9,8 @@ use ipnet::IpNet;
 pub struct Ranges {
     cluster: IpNet,
     node_mask: u8,
-    used: Vec<u64>,
-    count: usize,
+    /// How many hold each of them: ranges of another size may share one, and it is free when the last is gone.
+    holders: Vec<u16>,
     next: usize,
 }
 
@@ -29,43 +29,43 @@ impl Ranges {
         let cluster = cluster.trunc();
         let bits = node_mask.checked_sub(cluster.prefix_len()).filter(|&bits| bits <= 16 && node_mask <= cluster.max_prefix_len());
         let bits = bits.ok_or(RangeError::Mask { cluster, node_mask })?;
-        let count = 1 << bits;
-        Ok(Self { cluster, node_mask, used: vec![0; usize::div_ceil(count, 64)], count, next: 0 })
+        Ok(Self { cluster, node_mask, holders: vec![0; 1 << bits], next: 0 })
+    }
+
+    /// Keeps what the ranges of Services touch from all nodes, for good.
+    pub fn without(mut self, services: &[IpNet]) -> Self {
+        for service in services {
+            self.touched(*service).into_iter().flatten().for_each(|holders| *holders = holders.saturating_add(1));
+        }
+        self
     }
 
     /// Takes the next free range, going round.
     pub fn allocate(&mut self) -> Result<IpNet, RangeError> {
-        let free = (0..self.count).map(|offset| (self.next + offset) % self.count).find(|&index| !self.is_used(index));
+        let count = self.holders.len();
+        let free = (0..count).map(|offset| (self.next + offset) % count).find(|&index| self.holders[index] == 0);
         let index = free.ok_or(RangeError::Full(self.cluster))?;
-        self.set(index, true);
-        self.next = (index + 1) % self.count;
+        self.holders[index] = 1;
+        self.next = (index + 1) % count;
         Ok(self.range(index))
     }
 
-    /// Marks a range that a node has already.
+    /// Marks a range that a node has already, of whatever size.
     pub fn occupy(&mut self, range: &str) -> Result<(), RangeError> {
-        let index = self.index(range)?;
-        self.set(index, true);
-        Ok(())
+        self.count(range, 1)
     }
 
     pub fn release(&mut self, range: &str) -> Result<(), RangeError> {
-        let index = self.index(range)?;
-        self.set(index, false);
+        self.count(range, -1)
+    }
+
+    fn count(&mut self, range: &str, change: i16) -> Result<(), RangeError> {
+        let cluster = self.cluster;
+        let outside = || RangeError::Outside { range: range.to_owned(), cluster };
+        let net: IpNet = range.parse().map_err(|_| outside())?;
+        let touched = self.touched(net).ok_or_else(outside)?;
+        touched.iter_mut().for_each(|holders| *holders = holders.saturating_add_signed(change));
         Ok(())
-    }
-
-    fn is_used(&self, index: usize) -> bool {
-        self.used[index / 64] & (1 << (index % 64)) != 0
-    }
-
-    fn set(&mut self, index: usize, used: bool) {
-        let bit = 1 << (index % 64);
-        if used {
-            self.used[index / 64] |= bit;
-        } else {
-            self.used[index / 64] &= !bit;
-        }
     }
 
     fn range(&self, index: usize) -> IpNet {
@@ -77,19 +77,16 @@ impl Ranges {
         IpNet::new(address, self.node_mask).expect("the mask was checked when the ranges were made")
     }
 
-    fn index(&self, range: &str) -> Result<usize, RangeError> {
-        let outside = || RangeError::Outside { range: range.to_owned(), cluster: self.cluster };
-        let net: IpNet = range.parse().map_err(|_| outside())?;
-        if !self.cluster.contains(&net) || net.prefix_len() != self.node_mask {
-            return Err(outside());
-        }
-        let shift = u32::from(self.cluster.max_prefix_len() - self.node_mask);
-        let index = match (net.addr(), self.cluster.addr()) {
-            (IpAddr::V4(address), IpAddr::V4(base)) => u128::from(u32::from(address) - u32::from(base)) >> shift,
-            (IpAddr::V6(address), IpAddr::V6(base)) => (u128::from(address) - u128::from(base)) >> shift,
-            _ => return Err(outside()),
+    /// The holders of the node ranges that have addresses of `net`; `None` if there are none.
+    fn touched(&mut self, net: IpNet) -> Option<&mut [u16]> {
+        let common = if net.contains(&self.cluster) { self.cluster } else { Some(net).filter(|net| self.cluster.contains(net))? };
+        let number = |address: IpAddr| match address {
+            IpAddr::V4(address) => u128::from(u32::from(address)),
+            IpAddr::V6(address) => u128::from(address),
         };
-        usize::try_from(index).map_err(|_| outside())
+        let (base, shift) = (number(self.cluster.addr()), u32::from(self.cluster.max_prefix_len() - self.node_mask));
+        let index = |address: IpAddr| usize::try_from((number(address) - base).checked_shr(shift).unwrap_or(0)).ok();
+        self.holders.get_mut(index(common.network())?..=index(common.broadcast())?)
     }
 }
 
@@ -122,8 +119,35 @@ mod tests {
         assert!(Ranges::new("10.0.0.0/24".parse().expect("a range"), 16).is_err());
         assert!(Ranges::new("10.0.0.0/4".parse().expect("a range"), 24).is_err());
         let mut four = ranges("10.244.0.0/16", 24);
-        for wrong in ["10.245.0.0/24", "10.244.1.0/25", "fd00::/24", "x"] {
+        for wrong in ["10.245.0.0/24", "fd00::/24", "x"] {
             assert!(four.occupy(wrong).is_err(), "{wrong}");
         }
+    }
+
+    fn rest(ranges: &mut Ranges) -> Vec<String> {
+        std::iter::from_fn(|| ranges.allocate().ok()).map(|range| range.to_string()).collect()
+    }
+
+    #[test]
+    fn no_node_gets_addresses_of_services() {
+        let services: [IpNet; 3] = ["10.0.0.0/23", "10.0.3.16/28", "fd00::/108"].map(|range| range.parse().unwrap());
+        let mut some = ranges("10.0.0.0/22", 24).without(&services);
+        // Not even after a node that had them.
+        some.occupy("10.0.1.0/24").unwrap();
+        some.release("10.0.1.0/24").unwrap();
+        assert_eq!(rest(&mut some), ["10.0.2.0/24"]);
+        assert!(rest(&mut ranges("10.0.1.0/24", 26).without(&services)).is_empty());
+    }
+
+    #[test]
+    fn ranges_of_another_size_occupy_what_they_touch() {
+        let mut ranges = ranges("10.0.0.0/22", 24);
+        for range in ["10.0.0.0/23", "10.0.2.0/25", "10.0.2.128/25"] {
+            ranges.occupy(range).unwrap();
+        }
+        ranges.release("10.0.2.0/25").unwrap();
+        assert_eq!(rest(&mut ranges), ["10.0.3.0/24"]);
+        ranges.release("10.0.0.0/23").unwrap();
+        assert_eq!(rest(&mut ranges), ["10.0.0.0/24", "10.0.1.0/24"]);
     }
 }
