@@ -194,6 +194,10 @@ impl Plugin for LimitRanger {
 
     fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
+            // A range that came after the object must not keep its finalizers on it.
+            if request.old_object().is_some_and(|old| old.meta().deletion_timestamp.is_some()) {
+                return Ok(());
+            }
             let is_pod = request.info.group.is_empty() && request.info.resource == "pods";
             let is_new = request.operation == Operation::Create && request.subresource.is_empty();
             if is_pod && (is_new || (request.operation == Operation::Update && request.subresource == "resize")) {

@@ -167,3 +167,20 @@ async fn a_server_decides_about_images() {
     let expected = r#"pods "c" is forbidden: image policy webhook backend denied one or more images: nobody knows it"#;
     assert_eq!((code, &answer["message"]), (403, &json!(expected)));
 }
+
+#[tokio::test]
+async fn a_claim_outside_a_later_range_can_go() {
+    let server = start_in(|_, _| {}).await;
+    let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}}});
+    server.make(claims, json!({"metadata": {"name": "a", "finalizers": ["example.com/held"]}, "spec": spec})).await;
+    let limits = json!([{"type": "PersistentVolumeClaim", "max": {"storage": "1Gi"}}]);
+    server.make("/api/v1/namespaces/default/limitranges", json!({"metadata": {"name": "small"}, "spec": {"limits": limits}})).await;
+    let claim = format!("{claims}/a");
+    let free = || server.send(Method::PATCH, &claim, "application/merge-patch+json", json!({"metadata": {"finalizers": null}}));
+    assert_eq!(free().await.0, 403);
+    assert_eq!(server.send(Method::DELETE, &claim, "", Value::Null).await.0, 200);
+    let (code, answer, _) = free().await;
+    assert_eq!(code, 200, "{answer}");
+    assert_eq!(server.page(&claim).await.0, 404);
+}
