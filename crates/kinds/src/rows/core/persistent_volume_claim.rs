@@ -1,13 +1,14 @@
 //! PersistentVolumeClaim: the row; its spec is also that of ephemeral volumes and StatefulSets.
 
-use api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
+use api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus, TypedLocalObjectReference, TypedObjectReference,
+};
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
 use crate::defaults::{resource_list, set_text};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, UNSET, age, column, name, wide};
-use crate::rows::hooks::spec_and_status;
 use crate::validation::claims;
 use crate::warnings;
 
@@ -29,16 +30,31 @@ impl Kind for PersistentVolumeClaim {
 
     fn prepare_create(&mut self) {
         self.status = Some(PersistentVolumeClaimStatus { phase: Some("Pending".into()), ..Default::default() });
+        fill_sources(self);
     }
 
-    spec_and_status!(updates);
+    fn prepare_update(&mut self, old: &Self) {
+        self.status = old.status.clone();
+        fill_sources(self);
+    }
+
+    fn prepare_status_update(&mut self, old: &Self) {
+        self.spec = old.spec.clone();
+    }
+
+    fn spec_changed(&self, old: &Self) -> bool {
+        self.spec != old.spec
+    }
 
     fn validate(&self, errors: &mut FieldErrors) {
         claims::claim_spec(errors, &Path::new("spec"), self.spec.as_ref().unwrap_or(&PersistentVolumeClaimSpec::default()));
     }
 
     fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        claims::claim_update(errors, self, old);
+        // Earlier releases stored only the source that was sent.
+        let mut old = old.clone();
+        fill_sources(&mut old);
+        claims::claim_update(errors, self, &old);
     }
 
     fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
@@ -93,9 +109,49 @@ pub fn default_spec(spec: &mut PersistentVolumeClaimSpec) {
     resource_list(&mut resources.requests);
 }
 
+/// Provisioners read one field and populators the other, so both name the source (pkg/api/persistentvolumeclaim: NormalizeDataSources).
+fn fill_sources(claim: &mut PersistentVolumeClaim) {
+    let Some(spec) = claim.spec.as_mut().filter(|spec| spec.data_source.is_some() != spec.data_source_ref.is_some()) else { return };
+    // The copy of a stored fault would count as a new one, and bar every update.
+    let mut errors = FieldErrors::default();
+    claims::claim_spec(&mut errors, &Path::default(), spec);
+    if !errors.is_empty() {
+        return;
+    }
+    if let Some(TypedLocalObjectReference { api_group, kind, name }) = spec.data_source.clone() {
+        spec.data_source_ref = Some(TypedObjectReference { api_group, kind, name, namespace: None });
+    } else if let Some(TypedObjectReference { api_group, kind, name, namespace }) = spec.data_source_ref.clone() {
+        // `dataSource` cannot name another namespace.
+        spec.data_source =
+            namespace.is_none_or(|namespace| namespace.is_empty()).then_some(TypedLocalObjectReference { api_group, kind, name });
+    }
+}
+
 /// `RWO,ROX`, in a fixed order.
 pub fn access_modes(modes: Option<&[String]>) -> String {
     let has = |mode: &str| modes.into_iter().flatten().any(|m| m == mode);
     let short = [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
     short.iter().filter(|(mode, _)| has(mode)).map(|(_, short)| *short).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sources_are_filled_from_each_other() {
+        let check = |field: &str, source: &Value, other: &str, expected: &Value| {
+            let mut spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+            spec[field] = source.clone();
+            let mut claim: PersistentVolumeClaim = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+            claim.default_fields();
+            claim.prepare_create();
+            assert_eq!(&json!(claim.spec)[other], expected, "{field}: {source}");
+        };
+        let mut source = json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "a"});
+        check("dataSource", &source, "dataSourceRef", &source);
+        check("dataSourceRef", &source, "dataSource", &source);
+        source["namespace"] = json!("other");
+        check("dataSourceRef", &source, "dataSource", &Value::Null);
+    }
 }
