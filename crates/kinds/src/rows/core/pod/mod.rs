@@ -6,8 +6,10 @@ pub mod qos;
 mod status;
 mod update;
 
+use std::collections::BTreeMap;
+
 use api::FieldErrors;
-use api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
+use api::core::v1::{AppArmorProfile, Pod, PodCondition, PodSpec, PodStatus};
 use serde_json::Value;
 
 use crate::kind::{Column, Kind, KindInfo, Subresource};
@@ -64,6 +66,9 @@ impl Kind for Pod {
         fix_negative_grace(spec);
         if let Some(labels) = &self.metadata.labels {
             label_keys::merge(spec, labels);
+        }
+        if let Some(annotations) = &self.metadata.annotations {
+            app_armor_fields(spec, annotations);
         }
         let mut status = PodStatus { phase: Some("Pending".into()), qos_class: Some(qos::class(spec).into()), ..PodStatus::default() };
         if spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()) {
@@ -157,5 +162,52 @@ impl Kind for Pod {
 fn fix_negative_grace(spec: &mut PodSpec) {
     if spec.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) {
         spec.termination_grace_period_seconds = Some(1);
+    }
+}
+
+/// Kubelets read the field alone, so the annotation that came before it is copied there (strategy.go: applyAppArmorVersionSkew).
+fn app_armor_fields(spec: &mut PodSpec, annotations: &BTreeMap<String, String>) {
+    if spec.os.as_ref().is_some_and(|os| os.name == "windows") {
+        return;
+    }
+    let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        let Some(text) = annotations.get(&format!("{}{}", validation::pod_meta::APP_ARMOR, container.name)) else { continue };
+        let (type_, local) = match (text.as_str(), text.strip_prefix("localhost/")) {
+            ("runtime/default", _) => ("RuntimeDefault", None),
+            ("unconfined", _) => ("Unconfined", None),
+            // The field takes fewer names than the annotation; the others must not get the pod refused.
+            (_, Some(name)) if (1..4096).contains(&name.len()) && name.trim() == name => ("Localhost", Some(name.to_owned())),
+            _ => continue,
+        };
+        let profile = AppArmorProfile { type_: type_.into(), localhost_profile: local };
+        if of_pod != Some(&profile) {
+            container.security_context.get_or_insert_default().app_armor_profile.get_or_insert(profile);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn app_armor_annotations_become_fields() {
+        let check = |annotation: &str, mut spec: Value, expected: Value| {
+            spec["containers"] = json!([{"name": "a"}]);
+            let annotations = json!({"container.apparmor.security.beta.kubernetes.io/a": annotation});
+            let mut pod: Pod = serde_json::from_value(json!({"metadata": {"annotations": annotations}, "spec": spec})).unwrap();
+            pod.prepare_create();
+            assert_eq!(json!(pod.spec)["containers"][0]["securityContext"]["appArmorProfile"], expected, "{annotation}");
+        };
+        let confined = json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}});
+        check("localhost/web", json!({}), json!({"type": "Localhost", "localhostProfile": "web"}));
+        check("runtime/default", json!({}), json!({"type": "RuntimeDefault"}));
+        check("unconfined", confined.clone(), json!({"type": "Unconfined"}));
+        check("runtime/default", confined, Value::Null);
+        check("localhost/", json!({}), Value::Null);
+        check("unconfined", json!({"os": {"name": "windows"}}), Value::Null);
     }
 }
