@@ -148,7 +148,7 @@ pub async fn delete_one(call: &Call, name: &str, options: &DeleteOptions, dry_ru
         let step = Step { delete: Some(options), ..Step::new(Operation::Delete, name, dry_run) };
         stages::admit(call, step, None, Some(&object)).await?;
         let uid = object.meta().uid.clone().unwrap_or_default();
-        match plan(call, object.object(), options)? {
+        match plan(call, object.object(), options) {
             Plan::Wait => return Ok(Deleted::Marked(entry)),
             _ if dry_run => return Ok(Deleted::Gone(entry, uid)),
             Plan::Mark(mut marked) => {
@@ -198,13 +198,12 @@ enum Plan {
 }
 
 /// What a delete does to the object.
-fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Result<Plan, StatusError> {
+fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Plan {
     let mut marked = object.clone_object();
     if let Some(namespace) = marked.get_mut::<Namespace>() {
         let held = namespace.spec.as_ref().is_some_and(|s| s.finalizers.as_ref().is_some_and(|f| !f.is_empty()));
         if held && namespace.metadata.deletion_timestamp.is_some() {
-            let cause = "The system is ensuring all content is removed from this namespace.  Upon completion, this namespace will automatically be purged by the system.";
-            return Err(conflict(call, object.meta().name.as_deref().unwrap_or_default(), cause));
+            return Plan::Wait;
         }
         if held {
             namespace.status.get_or_insert_default().phase = Some("Terminating".into());
@@ -227,7 +226,7 @@ fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Result<Pla
                 meta.deletion_timestamp = shift(deletion, grace - granted);
                 meta.deletion_grace_period_seconds = Some(grace);
             }
-            (_, Some(granted)) if granted > 0 || held => return Ok(Plan::Wait),
+            (_, Some(granted)) if granted > 0 || held => return Plan::Wait,
             _ => {}
         }
     } else if let Some(grace) = grace {
@@ -242,10 +241,10 @@ fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Result<Pla
     }
     let waits = held || grace.is_some() && marked.meta().deletion_grace_period_seconds.unwrap_or(0) > 0;
     if !waits {
-        return Ok(Plan::Remove);
+        return Plan::Remove;
     }
     let unchanged = marked.to_value() == object.to_value();
-    Ok(if unchanged { Plan::Wait } else { Plan::Mark(marked) })
+    if unchanged { Plan::Wait } else { Plan::Mark(marked) }
 }
 
 fn shift(time: &Time, seconds: i64) -> Option<Time> {

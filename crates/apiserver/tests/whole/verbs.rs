@@ -344,8 +344,8 @@ async fn namespaces_go_in_two_phases() {
     assert_eq!((code, &made["spec"]["finalizers"], &made["status"]["phase"]), (201, &json!(["kubernetes"]), &json!("Active")));
     let (code, leaving) = server.json(Method::DELETE, "/api/v1/namespaces/x", Value::Null).await;
     assert_eq!((code, &leaving["status"]["phase"]), (200, &json!("Terminating")));
-    let (code, refused) = server.json(Method::DELETE, "/api/v1/namespaces/x", Value::Null).await;
-    assert_eq!((code, refused["reason"].as_str()), (409, Some("Conflict")));
+    let (code, again) = server.json(Method::DELETE, "/api/v1/namespaces/x", Value::Null).await;
+    assert_eq!((code, &again), (200, &leaving));
     let mut free = leaving.clone();
     free["spec"]["finalizers"] = json!([]);
     let (code, _) = server.json(Method::PUT, "/api/v1/namespaces/x/finalize", free).await;
