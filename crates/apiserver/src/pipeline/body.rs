@@ -123,7 +123,11 @@ pub fn normal(call: &Call, mut object: Box<dyn Object>) -> Result<Box<dyn Object
 
 /// The body of a subresource with a kind of its own.
 pub fn typed<T: Codec + Default>(call: &Call, bytes: &Bytes, api_version: &str, kind: &str) -> Result<T, StatusError> {
-    let mut json = json(call, bytes)?;
+    typed_json(call, json(call, bytes)?, api_version, kind)
+}
+
+/// The same for a body that is JSON already.
+pub fn typed_json<T: Codec + Default>(call: &Call, mut json: Bytes, api_version: &str, kind: &str) -> Result<T, StatusError> {
     let flawless = kinds::check::flawless(&json);
     if flawless.is_none() {
         check_type(&json, api_version, kind)?;

@@ -497,3 +497,22 @@ async fn protobuf_goes_in_and_out() {
     let (_, _, body) = server.ask(Method::GET, MAPS, &[("accept", PROTOBUF)], "").await;
     assert_eq!(kinds::proto::to_value(&body).unwrap()["items"][0]["metadata"]["name"], "a");
 }
+
+#[tokio::test]
+async fn evictions_of_v1beta1_are_taken() {
+    let server = crate::server::start(|options| options.admission.disable_admission_plugins = vec!["ServiceAccount".into()]).await;
+    let eviction = |version: &str| json!({"apiVersion": version, "kind": "Eviction", "metadata": {"name": "a"}});
+    // The message of v1 behind another type: that is the envelope's first field, with its length in the sixth byte.
+    let v1 = kinds::proto::from_value(&eviction("policy/v1")).unwrap();
+    let protobuf = [&b"k8s\0\x0a\x1a\x0a\x0epolicy/v1beta1\x12\x08Eviction"[..], &v1[6 + usize::from(v1[5])..]].concat();
+    let pods = "/api/v1/namespaces/default/pods";
+    for (media, body, expected) in [
+        ("application/json", eviction("policy/v1beta1").to_string().into_bytes(), (201, 404)),
+        ("application/vnd.kubernetes.protobuf", protobuf, (201, 404)),
+        ("application/json", eviction("policy/v2").to_string().into_bytes(), (400, 200)),
+    ] {
+        server.make(pods, json!({"metadata": {"name": "a"}, "spec": {"containers": [{"name": "main", "image": "a"}]}})).await;
+        let (code, _, answer) = server.ask(Method::POST, &format!("{pods}/a/eviction"), &[("content-type", media)], body).await;
+        assert_eq!((code, server.page(&format!("{pods}/a")).await.0), expected, "{media}: {answer:?}");
+    }
+}

@@ -9,6 +9,8 @@ use api::selector::Selector;
 use api::{Reason, StatusError};
 use bytes::Bytes;
 use http::Response;
+use kinds::proto::Envelope;
+use serde_json::Value;
 
 use super::super::call::{Call, dry_run};
 use super::super::stages::{self, Step};
@@ -18,9 +20,10 @@ use super::super::{body, convert, delete, get};
 use crate::admission::Operation;
 use crate::pipeline::route::Path;
 use crate::transport::body::Body;
+use crate::transport::negotiate::content_type;
 
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
-    let eviction: Eviction = body::typed(call, bytes, "policy/v1", "Eviction")?;
+    let eviction = read(call, bytes)?;
     let name = call.name().to_owned();
     if eviction.metadata.name.as_deref().is_some_and(|n| !n.is_empty() && n != name) {
         return Err(StatusError::bad_request("name in URL does not match name in Eviction object"));
@@ -42,6 +45,23 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     }
     delete::delete_one(call, &name, &options, dry).await?;
     super::success(call, 201)
+}
+
+/// Clients still send policy/v1beta1, which has the same fields and is served nowhere else.
+fn read(call: &Call, bytes: &Bytes) -> Result<Eviction, StatusError> {
+    const V1: &str = "policy/v1";
+    const BETA: &str = "policy/v1beta1";
+    let mut json = match Envelope::open(bytes) {
+        Ok(envelope) if envelope.api_version == BETA && content_type(&call.headers) == "application/vnd.kubernetes.protobuf" => {
+            Bytes::from(envelope.value(V1).map_err(|error| StatusError::bad_request(error.to_string()))?.to_string())
+        }
+        _ => body::json(call, bytes)?,
+    };
+    if let Some(mut value) = serde_json::from_slice::<Value>(&json).ok().filter(|value| value["apiVersion"] == BETA) {
+        value["apiVersion"] = V1.into();
+        json = value.to_string().into();
+    }
+    body::typed_json(call, json, V1, "Eviction")
 }
 
 /// Pods that are over, not yet running, or on their way out disturb nobody.
