@@ -203,8 +203,12 @@ fn keep_allocated(new: &mut ServiceSpec, old: &ServiceSpec) {
 /// What a change of type leaves without a use goes, unless the sender changed it too (strategy.go: dropTypeDependentFields).
 fn drop_type_dependent(new: &mut ServiceSpec, old: &ServiceSpec) {
     let is_balanced = |spec: &ServiceSpec| spec.type_.as_deref() == Some("LoadBalancer");
-    let node_ports = |spec: &ServiceSpec| spec.ports.iter().flatten().map(|port| port.node_port.unwrap_or(0)).collect::<Vec<_>>();
-    if needs_node_port(old) && !needs_node_port(new) && node_ports(new) == node_ports(old) {
+    // The type alone decides: a balancer that is given no more node ports keeps those that it has.
+    let may_have_node_ports = |spec: &ServiceSpec| matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"));
+    let is_known = |port: &ServicePort| {
+        port.node_port.unwrap_or(0) == 0 || old.ports.iter().flatten().any(|before| before.node_port == port.node_port)
+    };
+    if may_have_node_ports(old) && !may_have_node_ports(new) && new.ports.iter().flatten().all(is_known) {
         new.ports.iter_mut().flatten().for_each(|port| port.node_port = None);
     }
     if needs_health_check_port(old) && !needs_health_check_port(new) && new.health_check_node_port == old.health_check_node_port {
@@ -236,7 +240,7 @@ fn drop_type_dependent(new: &mut ServiceSpec, old: &ServiceSpec) {
 }
 
 fn keep_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
-    let key = |port: &ServicePort| (port.protocol.clone(), port.port);
+    let key = |port: &ServicePort| port.name.clone().unwrap_or_default();
     let used: Vec<i32> = new.ports.iter().flatten().filter_map(|port| port.node_port).filter(|port| *port != 0).collect();
     for port in new.ports.iter_mut().flatten().filter(|port| port.node_port.unwrap_or(0) == 0) {
         let before = old.ports.iter().flatten().find(|before| key(before) == key(port));

@@ -50,6 +50,27 @@ fn an_update_keeps_what_was_allocated() {
 }
 
 #[test]
+fn node_ports_through_an_update() {
+    let port = |name: &str, port: i32, node_port: Option<i32>| json!({"name": name, "port": port, "nodePort": node_port});
+    let (a, b) = (port("a", 80, Some(30001)), port("b", 81, Some(30002)));
+    let balanced = json!({"type": "LoadBalancer", "ports": [a, b]});
+    let manual = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [a, b]});
+    let check = |old: &Value, new: Value, expected: &[i32]| {
+        let mut new = service(new);
+        new.prepare_update(&service(old.clone()));
+        let ports = new.spec.unwrap().ports.unwrap();
+        assert_eq!(ports.iter().map(|port| port.node_port.unwrap_or(0)).collect::<Vec<_>>(), expected);
+    };
+    check(&balanced, json!({"ports": [b]}), &[0]);
+    check(&balanced, json!({"ports": [a, b, port("c", 82, None)]}), &[0, 0, 0]);
+    // One that is new stays, for validation to refuse.
+    check(&balanced, json!({"ports": [port("a", 80, Some(30003))]}), &[30003]);
+    check(&balanced, json!({"type": "LoadBalancer", "ports": [port("a", 81, None), port("b", 90, None)]}), &[30001, 30002]);
+    check(&balanced, manual.clone(), &[30001, 30002]);
+    check(&manual, json!({"ports": [a, b]}), &[0, 0]);
+}
+
+#[test]
 fn cells_as_upstream() {
     let now = jiff::Timestamp::UNIX_EPOCH;
     let cells = |spec| service(spec).cells(now)[1..5].iter().map(|cell| cell.as_str().unwrap_or_default().to_owned()).collect::<Vec<_>>();
