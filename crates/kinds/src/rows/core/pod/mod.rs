@@ -194,6 +194,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_resize_takes_the_resources_of_the_pod() {
+        let pod = |cpu: &str| -> Pod {
+            let spec = json!({"containers": [{"name": "a"}], "resources": {"limits": {"cpu": cpu}}});
+            serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()
+        };
+        let mut new = pod("2");
+        new.prepare_part("resize", &pod("1"));
+        assert_eq!(new, pod("2"));
+    }
+
+    #[test]
     fn app_armor_annotations_become_fields() {
         let check = |annotation: &str, mut spec: Value, expected: Value| {
             spec["containers"] = json!([{"name": "a"}]);

@@ -175,6 +175,7 @@ pub fn prepare_resize(new: &mut Pod, old: &Pod) {
     let sent = new.spec.take().unwrap_or_default();
     *new = old.clone();
     let spec = new.spec.get_or_insert_default();
+    spec.resources = sent.resources;
     let merge = |old: &mut [Container], sent: &[Container]| {
         for container in old {
             if let Some(sent) = sent.iter().find(|sent| sent.name == container.name) {
