@@ -31,7 +31,8 @@ impl Kind for Service {
         ],
         storage_prefix: "services/specs",
         schema: "io.k8s.api.core.v1.Service",
-        name_rule: NameRule::Dns1035Label,
+        // It may begin with a digit (RelaxedServiceNameValidation).
+        name_rule: NameRule::DnsLabel,
         create_on_update: true,
         ..KindInfo::of::<Self>()
     };
