@@ -108,7 +108,7 @@ impl Lookup<'_> {
             ["dns", "ns"] => self.name_server(),
             ["svc", namespace] | ["pod", namespace] if self.records.has_namespace(namespace) => Found::Records(vec![], vec![]),
             ["svc", namespace, service, ref rest @ ..] => match self.records.get(namespace, service) {
-                Some(entry) => self.service(&entry, rest),
+                Some(entry) => self.service(namespace, service, &entry, rest),
                 None => Found::Nothing,
             },
             ["pod", namespace, address] if self.records.has_namespace(namespace) => match undash(address) {
@@ -147,7 +147,7 @@ impl Lookup<'_> {
     }
 
     /// `rest`: the labels before the service's name, backwards.
-    fn service(&self, entry: &Entry, rest: &[&str]) -> Found {
+    fn service(&self, namespace: &str, name: &str, entry: &Entry, rest: &[&str]) -> Found {
         match (entry, rest) {
             (Entry::ExternalName(target), []) => Found::Alias(target.clone()),
             (Entry::ExternalName(_), _) => Found::Nothing,
@@ -171,12 +171,15 @@ impl Lookup<'_> {
             }
             // There are names below this one, though it has no records itself.
             (_, [protocol]) if has_protocol(entry, protocol) => Found::Records(vec![], vec![]),
-            (Entry::Headless { endpoints }, [host]) => {
-                let mut named = endpoints.iter().filter(|e| e.host.eq_ignore_ascii_case(host)).peekable();
-                match named.peek() {
-                    None => Found::Nothing,
-                    Some(_) if self.query.kind == kind::SRV => self.endpoint_ports(&named.cloned().collect::<Vec<_>>(), |_| true),
-                    Some(_) => self.addresses(named.map(|e| &e.ip)),
+            (_, [host]) => {
+                let named = match entry {
+                    Entry::Headless { endpoints } => endpoints.iter().filter(|e| e.host.eq_ignore_ascii_case(host)).cloned().collect(),
+                    _ => self.records.endpoints_named(namespace, name, host, undash(host)),
+                };
+                match self.query.kind {
+                    _ if named.is_empty() => Found::Nothing,
+                    kind::SRV => self.endpoint_ports(&named, |_| true),
+                    _ => self.addresses(named.iter().map(|e| &e.ip)),
                 }
             }
             _ => Found::Nothing,

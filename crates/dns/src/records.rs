@@ -1,15 +1,19 @@
-//! The index of what can be asked: Services, endpoints of headless ones, namespaces, addresses. Kept small: an entry holds what answers
+//! The index of what can be asked: Services, their endpoints, namespaces, addresses. Kept small: an entry holds what answers
 //! are made of and nothing else. Must never do I/O.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::Order;
+use hashbrown::HashTable;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::RwLock;
+
+pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// A port: its name and protocol in lower case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +23,7 @@ pub struct Port {
     pub number: u16,
 }
 
-/// An endpoint of a headless service.
+/// An endpoint of a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
     /// The pod's hostname, or its address with dashes.
@@ -54,6 +58,11 @@ struct Index {
 pub struct Records {
     index: RwLock<Index>,
     version: AtomicU64,
+    /// The informer's slices by the hashes of their ready endpoints' addresses and hostnames. Endpoints are many and few are asked for, so their
+    /// records are made when they are.
+    slices: RwLock<HashTable<(u64, Arc<EndpointSlice>)>>,
+    hasher: RandomState,
+    searches: AtomicU64,
 }
 
 impl Records {
@@ -65,6 +74,53 @@ impl Records {
     /// Says that answers have changed. Under the lock where that is what has: who sees the number sees the change.
     pub fn touch(&self) {
         self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Another number after each look into the slices. They change too often to count for `version`, so an answer must not be kept if this
+    /// number changed while it was made.
+    pub fn searches(&self) -> u64 {
+        self.searches.load(Ordering::Relaxed)
+    }
+
+    fn search(&self, hash: u64) -> Vec<Arc<EndpointSlice>> {
+        self.searches.fetch_add(1, Ordering::Relaxed);
+        self.slices.read().iter_hash(hash).filter(|(known, _)| *known == hash).map(|(_, slice)| slice.clone()).collect()
+    }
+
+    /// The endpoints of a service that are called `host`, which is the dashed form of `ip` if there is one.
+    pub fn endpoints_named(&self, namespace: &str, name: &str, host: &str, ip: Option<IpAddr>) -> Vec<Endpoint> {
+        let mut slices = self.search(self.hasher.hash_one((namespace, name, host)));
+        slices.extend(ip.map(|ip| self.search(self.hasher.hash_one(ip))).unwrap_or_default());
+        slices.retain(|slice| service_of(slice).is_some_and(|key| key.0 == namespace && key.1 == name));
+        endpoints(&slices, &|hostname, address| hostname.map_or(ip == Some(address), |hostname| hostname == host))
+    }
+
+    /// Replaces a slice.
+    pub fn set_slice(&self, old: Option<&Arc<EndpointSlice>>, new: Option<&Arc<EndpointSlice>>) {
+        let mut slices = self.slices.write();
+        if let Some(old) = old {
+            let is_old =
+                |slice: &EndpointSlice| slice.metadata.name == old.metadata.name && slice.metadata.namespace == old.metadata.namespace;
+            for hash in self.hashes(old) {
+                if let Ok(found) = slices.find_entry(hash, |(known, slice)| *known == hash && is_old(slice)) {
+                    found.remove();
+                }
+            }
+        }
+        let Some(new) = new else { return };
+        for hash in self.hashes(new) {
+            slices.insert_unique(hash, (hash, new.clone()), |(hash, _)| *hash);
+        }
+    }
+
+    fn hashes(&self, slice: &EndpointSlice) -> Vec<u64> {
+        let Some((namespace, name)) = service_of(slice) else { return Vec::new() };
+        let mut hashes = Vec::new();
+        for (hostname, ip) in ready(slice) {
+            hashes.push(self.hasher.hash_one(ip));
+            hashes.extend(hostname.map(|host| self.hasher.hash_one((namespace.as_str(), name.as_str(), host))));
+        }
+        hashes
     }
 
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<Entry>> {
@@ -152,7 +208,7 @@ pub fn entry(service: &Service, slices: &[Arc<EndpointSlice>]) -> Option<Entry> 
         return (!target.is_empty()).then(|| Entry::ExternalName(target.to_ascii_lowercase()));
     }
     match spec.cluster_ip.as_deref() {
-        Some("None") => Some(Entry::Headless { endpoints: endpoints(slices) }),
+        Some("None") => Some(Entry::Headless { endpoints: endpoints(slices, &|_, _| true) }),
         None | Some("") => None,
         Some(ip) => {
             let all = spec.cluster_ips.clone().filter(|ips| !ips.is_empty()).unwrap_or_else(|| vec![ip.to_owned()]);
@@ -165,9 +221,25 @@ pub fn entry(service: &Service, slices: &[Arc<EndpointSlice>]) -> Option<Entry> 
     }
 }
 
-fn endpoints(slices: &[Arc<EndpointSlice>]) -> Vec<Endpoint> {
+pub fn service_of(slice: &EndpointSlice) -> Option<Key> {
+    let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL)?;
+    Some((slice.metadata.namespace.clone()?, name.clone()))
+}
+
+/// Hostnames and addresses of the endpoints that have names.
+fn ready(slice: &EndpointSlice) -> Vec<(Option<&str>, IpAddr)> {
+    let mut found = Vec::new();
+    let all = slice.endpoints.iter().flatten().filter(|_| slice.address_type != "FQDN");
+    for endpoint in all.filter(|e| e.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true)) {
+        let hostname = endpoint.hostname.as_deref().filter(|h| !h.is_empty());
+        found.extend(endpoint.addresses.iter().filter_map(|ip| Some((hostname, ip.parse::<IpAddr>().ok()?))));
+    }
+    found
+}
+
+fn endpoints(slices: &[Arc<EndpointSlice>], wanted: &dyn Fn(Option<&str>, IpAddr) -> bool) -> Vec<Endpoint> {
     let mut found: BTreeMap<(String, IpAddr), Endpoint> = BTreeMap::new();
-    for slice in slices.iter().filter(|s| s.address_type != "FQDN") {
+    for slice in slices {
         let ports: Vec<Port> = slice
             .ports
             .iter()
@@ -177,16 +249,12 @@ fn endpoints(slices: &[Arc<EndpointSlice>]) -> Vec<Endpoint> {
                 Some(Port { name: p.name.clone().unwrap_or_default(), protocol: protocol(p.protocol.as_deref())?, number })
             })
             .collect();
-        let ready = slice.endpoints.iter().flatten().filter(|e| e.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true));
-        for endpoint in ready {
-            for ip in endpoint.addresses.iter().filter_map(|ip| ip.parse::<IpAddr>().ok()) {
-                let hostname = endpoint.hostname.as_deref().filter(|h| !h.is_empty());
-                let host = hostname.map_or_else(|| dashed(&ip), str::to_owned);
-                let record = Endpoint { host: host.clone(), named: hostname.is_some(), ip, ports: Vec::new() };
-                // The ports of one endpoint can be in several slices.
-                let record = found.entry((host, ip)).or_insert(record);
-                record.ports.extend(ports.iter().filter(|p| !record.ports.contains(p)).cloned().collect::<Vec<_>>());
-            }
+        for (hostname, ip) in ready(slice).into_iter().filter(|(hostname, ip)| wanted(*hostname, *ip)) {
+            let host = hostname.map_or_else(|| dashed(&ip), str::to_owned);
+            let record = Endpoint { host: host.clone(), named: hostname.is_some(), ip, ports: Vec::new() };
+            // The ports of one endpoint can be in several slices.
+            let record = found.entry((host, ip)).or_insert(record);
+            record.ports.extend(ports.iter().filter(|p| !record.ports.contains(p)).cloned().collect::<Vec<_>>());
         }
     }
     found.into_values().collect()

@@ -21,12 +21,11 @@ use crate::chain::{Asked, Block, Chain, Step, renamed};
 use crate::corefile::{Fault, Settings};
 use crate::metrics::{Metrics, OfZone, Request, Response, SERVER, Upstream};
 use crate::ready::{Lasting, Ready};
-use crate::records::{Entry, Key, Records, entry};
+use crate::records::{Entry, Key, Records, SERVICE_NAME_LABEL, entry, service_of};
 use crate::sending::Sending;
 use crate::wire::{self, Bad, Query, Rcode, Reply, kind};
 use crate::{Options, forward, reload};
 
-const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// An idle TCP connection is closed after this. Source: CoreDNS core/dnsserver (tcpIdleTimeout).
 const TCP_IDLE: Duration = Duration::from_secs(8);
 const MAX_CONNECTIONS: usize = 1000;
@@ -229,9 +228,10 @@ fn follow(shared: &Arc<Shared>, services: &Informer<Service>, slices: &Informer<
     });
     let records = shared.clone();
     slices.on_change(move |delta| {
+        records.records.set_slice(delta.old(), delta.current());
         let mut keys: Vec<Key> = [delta.old(), delta.current()].into_iter().flatten().filter_map(|slice| service_of(slice)).collect();
         keys.dedup();
-        // Only headless services have names for their endpoints; all others would be work for nothing.
+        // Only the entries of headless services are made of their endpoints; all others would be work for nothing.
         let is_plain = |(namespace, name): &Key| matches!(records.records.get(namespace, name).as_deref(), Some(Entry::ClusterIp { .. }));
         keys.iter().filter(|key| !is_plain(key)).for_each(|key| update(key));
     });
@@ -239,11 +239,6 @@ fn follow(shared: &Arc<Shared>, services: &Informer<Service>, slices: &Informer<
     namespaces.on_change(move |delta| {
         shared.records.set_namespace(delta.object().metadata.name.as_deref().unwrap_or_default(), delta.current().is_some());
     });
-}
-
-fn service_of(slice: &EndpointSlice) -> Option<Key> {
-    let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL)?;
-    Some((slice.metadata.namespace.clone()?, name.clone()))
 }
 
 pub fn side_answer(shared: &Shared, what: &str, path: &str) -> http::Answer {
@@ -412,12 +407,14 @@ impl Shared {
         };
         let visit = Visit { query, block, origin, size: message.len(), started };
         let query = &visit.query;
+        let searches = self.records.searches();
         let asked = match visit.block.step(&self.records, query, self.turn.fetch_add(1, Ordering::Relaxed)) {
             Step::Reply(reply, plugin) => {
                 let answer = reply.encode(query, limit);
                 let counters = self.done(&visit, reply.rcode.name(), plugin, answer.len());
                 let settings = &visit.block.settings;
-                let is_lasting = settings.logs.is_none() && (reply.answers.len() < 2 || !settings.rotates);
+                let is_lasting =
+                    self.records.searches() == searches && settings.logs.is_none() && (reply.answers.len() < 2 || !settings.rotates);
                 return if is_lasting { Local::Lasting(Lasting { answer, block: visit.block, counters }) } else { Local::Answer(answer) };
             }
             Step::Ask(asked) => asked,

@@ -50,12 +50,16 @@ fn objects() -> Vec<Value> {
     let mut slice =
         json!({"kind": "EndpointSlice", "metadata": meta("many-1"), "addressType": "IPv4", "endpoints": endpoints, "ports": []});
     slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": "many"});
+    let mut behind =
+        json!({"kind": "EndpointSlice", "metadata": meta("web-1"), "addressType": "IPv4", "endpoints": [{"addresses": ["10.244.1.5"]}]});
+    behind["metadata"]["labels"] = json!({"kubernetes.io/service-name": "web"});
     vec![
         json!({"kind": "Namespace", "metadata": {"name": "default", "resourceVersion": "1", "uid": "ns"}}),
         service("web", json!({"clusterIP": "10.96.0.5", "ports": [{"port": 80}]})),
         service("many", json!({"clusterIP": "None"})),
         service("ext", json!({"type": "ExternalName", "externalName": "www.example.com"})),
         slice,
+        behind,
     ]
 }
 
@@ -157,6 +161,7 @@ impl Drop for Server {
 async fn names_of_the_cluster_and_of_others() {
     let server = Server::start().await;
     assert_eq!(server.ask("web.default.svc.cluster.local", kind::A).await, "NoError 10.96.0.5");
+    assert_eq!(server.ask("10-244-1-5.web.default.svc.cluster.local", kind::A).await, "NoError 10.244.1.5");
     assert_eq!(server.ask("none.default.svc.cluster.local", kind::A).await, "NXDomain ");
     assert_eq!(server.ask("www.example.com", kind::A).await, "NoError 192.0.2.80");
     assert_eq!(server.ask("www.example.com", kind::A).await, "NoError 192.0.2.80", "from the cache");

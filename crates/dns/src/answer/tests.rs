@@ -1,5 +1,7 @@
 //! The specification's tables: names and what they answer.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
@@ -13,9 +15,17 @@ fn zone() -> Zone {
 
 fn add(records: &Records, service: Value, slices: &[Value]) {
     let service: Service = serde_json::from_value(service).unwrap();
-    let slices: Vec<_> = slices.iter().map(|s| std::sync::Arc::new(serde_json::from_value::<EndpointSlice>(s.clone()).unwrap())).collect();
     let key = (service.metadata.namespace.clone().unwrap(), service.metadata.name.clone().unwrap());
+    let slices: Vec<_> = slices.iter().map(|slice| slice_of(&key.1, slice.clone())).collect();
+    for slice in &slices {
+        records.set_slice(None, Some(slice));
+    }
     records.set(&key, || entry(&service, &slices));
+}
+
+fn slice_of(service: &str, mut slice: Value) -> Arc<EndpointSlice> {
+    slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": service});
+    Arc::new(serde_json::from_value(slice).unwrap())
 }
 
 fn records() -> Records {
@@ -24,9 +34,12 @@ fn records() -> Records {
     let meta = |name: &str| json!({"name": name, "namespace": "default"});
     let web = json!({"metadata": meta("web"), "spec": {"clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5", "fd00::5"],
         "ports": [{"name": "http", "port": 80}, {"name": "dns", "port": 53, "protocol": "UDP"}]}});
-    add(&records, web, &[]);
     let ready =
         |address: &str, hostname: Option<&str>| json!({"addresses": [address], "hostname": hostname, "conditions": {"ready": true}});
+    let behind = json!({"metadata": meta("web-1"), "addressType": "IPv4", "ports": [{"name": "http", "port": 8080}],
+        "endpoints": [ready("10.244.0.5", None), ready("10.244.0.6", Some("web-0")),
+            {"addresses": ["10.244.0.7"], "conditions": {"ready": false}}]});
+    add(&records, web, &[behind]);
     let slice = json!({"metadata": meta("db-1"), "addressType": "IPv4", "ports": [{"name": "sql", "port": 5432, "protocol": "TCP"}],
         "endpoints": [ready("10.244.0.2", Some("db-0")), ready("10.244.0.3", None),
             {"addresses": ["10.244.0.4"], "conditions": {"ready": false}}]});
@@ -164,4 +177,42 @@ fn what_is_removed_is_gone() {
     assert_eq!(records.get("default", "web"), None);
     records.set_namespace("default", false);
     assert!(!records.has_namespace("default"));
+}
+
+#[test]
+fn pods_behind_a_cluster_ip() {
+    let check =
+        |name: &str, kind: u16, expected: &str| assert_eq!(ask(&format!("{name}.default.svc.cluster.local"), kind), expected, "{name}");
+    check("10-244-0-5.web", kind::A, "NOERROR 10.244.0.5");
+    check("web-0.web", kind::A, "NOERROR 10.244.0.6");
+    check("web-0.web", kind::AAAA, "NOERROR ! SOA");
+    check("web-0.web", kind::SRV, "NOERROR 100/8080/web-0.web.default.svc.cluster.local + 10.244.0.6");
+    // Has a hostname, is not ready, are another service's.
+    for name in ["10-244-0-6.web", "10-244-0-7.web", "10-244-0-3.web", "db-0.web"] {
+        check(name, kind::A, "NXDOMAIN ! SOA");
+    }
+}
+
+#[test]
+fn endpoints_change_and_other_answers_last() {
+    let records = records();
+    // How many records, and whether the answer may be kept.
+    let ask = |name: &str| {
+        let (query, before) = (Query::new(1, &format!("{name}.default.svc.cluster.local"), kind::A).unwrap(), records.searches());
+        let Outcome::Reply(reply) = answer(&zone(), &records, &query, 0) else { panic!("{name}") };
+        (reply.answers.len(), records.searches() == before)
+    };
+    let slice = |address: &str| {
+        let meta = json!({"name": "web-2", "namespace": "default"});
+        slice_of("web", json!({"metadata": meta, "addressType": "IPv4", "endpoints": [{"addresses": [address]}]}))
+    };
+    let version = records.version();
+    assert_eq!([ask("web"), ask("10-244-1-1.web")], [(1, true), (0, false)]);
+    records.set_slice(None, Some(&slice("10.244.1.1")));
+    assert_eq!(ask("10-244-1-1.web"), (1, false));
+    records.set_slice(Some(&slice("10.244.1.1")), Some(&slice("10.244.1.2")));
+    assert_eq!([ask("10-244-1-1.web"), ask("10-244-1-2.web")], [(0, false), (1, false)]);
+    records.set_slice(Some(&slice("10.244.1.2")), None);
+    assert_eq!(ask("10-244-1-2.web"), (0, false));
+    assert_eq!(records.version(), version);
 }
