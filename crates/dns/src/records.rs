@@ -28,8 +28,6 @@ pub struct Port {
 pub struct Endpoint {
     /// The pod's hostname, or its address with dashes.
     pub host: String,
-    /// The hostname is the pod's own, so the address has a name.
-    pub named: bool,
     pub ip: IpAddr,
     pub ports: Vec<Port>,
 }
@@ -49,7 +47,7 @@ struct Index {
     /// By namespace, then name: a lookup needs no key of its own.
     services: HashMap<String, HashMap<String, Arc<Entry>>>,
     namespaces: HashSet<String>,
-    /// Names of addresses, as `web.ns` or `host.web.ns`, with whose they are.
+    /// Names of cluster IPs, as `web.ns`, with whose they are.
     reverse: HashMap<IpAddr, Vec<(Key, String)>>,
 }
 
@@ -131,12 +129,23 @@ impl Records {
         self.index.read().namespaces.contains(namespace)
     }
 
-    /// The names of an address, without the zone.
+    /// The names of an address, without the zone: its service's, or else one for each service that it is an endpoint of.
     pub fn names_of(&self, ip: &IpAddr) -> Vec<String> {
         let index = self.index.read();
         let names = index.reverse.get(ip).into_iter().flatten();
         let mut names: Vec<String> = names.map(|(_, name)| name.clone()).collect();
+        if names.is_empty() {
+            for slice in self.search(self.hasher.hash_one(ip)) {
+                let Some((namespace, name)) = service_of(&slice) else { continue };
+                let entry = index.services.get(&namespace).and_then(|services| services.get(&name));
+                if entry.is_some_and(|entry| !matches!(**entry, Entry::ExternalName(_))) {
+                    let found = endpoints(&[slice], &|_, address| address == *ip);
+                    names.extend(found.iter().map(|e| format!("{}.{name}.{namespace}", e.host)));
+                }
+            }
+        }
         names.order();
+        names.dedup();
         names
     }
 
@@ -179,15 +188,12 @@ impl Records {
     }
 }
 
-/// A cluster IP has its service's name; an endpoint has one if its pod has a hostname.
+/// A cluster IP has its service's name.
 fn reverse_names(key: &Key, entry: &Entry) -> Vec<(IpAddr, String)> {
     let (namespace, name) = key;
     match entry {
         Entry::ClusterIp { ips, .. } => ips.iter().map(|ip| (*ip, format!("{name}.{namespace}"))).collect(),
-        Entry::Headless { endpoints } => {
-            endpoints.iter().filter(|e| e.named).map(|e| (e.ip, format!("{}.{name}.{namespace}", e.host))).collect()
-        }
-        Entry::ExternalName(_) => Vec::new(),
+        Entry::Headless { .. } | Entry::ExternalName(_) => Vec::new(),
     }
 }
 
@@ -251,7 +257,7 @@ fn endpoints(slices: &[Arc<EndpointSlice>], wanted: &dyn Fn(Option<&str>, IpAddr
             .collect();
         for (hostname, ip) in ready(slice).into_iter().filter(|(hostname, ip)| wanted(*hostname, *ip)) {
             let host = hostname.map_or_else(|| dashed(&ip), str::to_owned);
-            let record = Endpoint { host: host.clone(), named: hostname.is_some(), ip, ports: Vec::new() };
+            let record = Endpoint { host: host.clone(), ip, ports: Vec::new() };
             // The ports of one endpoint can be in several slices.
             let record = found.entry((host, ip)).or_insert(record);
             record.ports.extend(ports.iter().filter(|p| !record.ports.contains(p)).cloned().collect::<Vec<_>>());

@@ -151,7 +151,10 @@ fn addresses_have_names() {
     let check = |name: &str, expected: &str| assert_eq!(ask(name, kind::PTR), expected, "{name}");
     check("5.0.96.10.in-addr.arpa", "NOERROR web.default.svc.cluster.local");
     check("2.0.244.10.in-addr.arpa", "NOERROR db-0.db.default.svc.cluster.local");
-    check("3.0.244.10.in-addr.arpa", "forward");
+    check("3.0.244.10.in-addr.arpa", "NOERROR 10-244-0-3.db.default.svc.cluster.local");
+    check("4.0.244.10.in-addr.arpa", "forward");
+    check("5.0.244.10.in-addr.arpa", "NOERROR 10-244-0-5.web.default.svc.cluster.local");
+    check("6.0.244.10.in-addr.arpa", "NOERROR web-0.web.default.svc.cluster.local");
     check("1.1.1.1.in-addr.arpa", "forward");
     check("1.1.in-addr.arpa", "forward");
     let nibbles = format!("5.{}0.0.d.f.ip6.arpa", "0.".repeat(27));
