@@ -14,7 +14,6 @@ use serve::plain::{self as http, Answer};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use crate::compile::usable;
 use crate::model::Snapshot;
 
 /// The state behind /healthz and /livez.
@@ -76,7 +75,7 @@ fn now() -> String {
     base::clock::now().to_string()
 }
 
-/// A service with a health check port: its name and its usable endpoints on this node.
+/// A service with a health check port: its name and its ready endpoints on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     pub namespace: String,
@@ -88,8 +87,8 @@ pub struct Check {
 pub fn checks(snapshot: &Snapshot) -> BTreeMap<u16, Check> {
     let mut checks = BTreeMap::new();
     for service in snapshot.services.values().filter(|s| s.health_port != 0) {
-        let usable = usable(service, snapshot.endpoints_of(&service.key).iter(), &snapshot.node);
-        let mut ips: Vec<_> = usable.local.iter().map(|e| e.ip).collect();
+        // Terminating ones still get what comes, but the load balancer must learn to send nothing more.
+        let mut ips: Vec<_> = snapshot.endpoints_of(&service.key).iter().filter(|e| e.local && e.ready).map(|e| e.ip).collect();
         ips.order();
         ips.dedup();
         let check: &mut Check = checks.entry(service.health_port).or_insert_with(|| Check {
@@ -159,6 +158,32 @@ fn answer(check: &Check, proxy_healthy: bool) -> Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::{Endpoint, NodeView, PortKey, Protocol, ServicePort};
+
+    #[test]
+    fn only_ready_local_endpoints_count() {
+        let service = ServicePort {
+            key: PortKey { namespace: "ns".into(), name: "web".into(), port: "http".into(), protocol: Protocol::Tcp },
+            cluster_ips: vec![[10, 96, 0, 5].into()],
+            port: 80,
+            node_port: 30080,
+            external_ips: vec![],
+            load_balancer_ips: vec![],
+            source_ranges: vec![],
+            affinity_secs: None,
+            internal_local: false,
+            external_local: true,
+            health_port: 30081,
+        };
+        let endpoint = |last: u8, local: bool, ready: bool| {
+            let ip = [10, 244, 0, last].into();
+            Endpoint { ip, port: 80, ready, serving: true, terminating: !ready, local, is_placed: true, hints: None }
+        };
+        let count =
+            |endpoints: Vec<Endpoint>| checks(&Snapshot::of([(service.clone(), endpoints)], NodeView::default()))[&30081].local_endpoints;
+        assert_eq!(count(vec![endpoint(1, true, false), endpoint(2, false, true)]), 0);
+        assert_eq!(count(vec![endpoint(1, true, false), endpoint(2, true, true)]), 1);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_change_that_waits_too_long_is_illness() {
