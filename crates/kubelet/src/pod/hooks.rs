@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::IntOrString;
-use api::core::v1::{ContainerPort, LifecycleHandler};
+use api::core::v1::{ContainerPort, HTTPGetAction, LifecycleHandler};
 
 use crate::probes::http;
 use crate::runtime::Cri;
@@ -23,27 +23,28 @@ pub async fn run(cri: &Cri, handler: &LifecycleHandler, container_id: &str, pod_
         return Err(format!("command '{}' exited with {}: {output}", exec.command.clone().unwrap_or_default().join(" "), answer.exit_code));
     }
     if let Some(get) = &handler.http_get {
-        let port = resolve_port(&get.port, ports)?;
-        let target = http::Target {
-            tls: get.scheme.as_deref().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https")),
-            host: get.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| pod_ip.to_owned()),
-            port,
-            path: get.path.clone().unwrap_or_default(),
-            headers: get.http_headers.clone().unwrap_or_default(),
-            user_agent: "kube-lifecycle/1.36",
-            strict: false,
-        };
-        let answer = http::get(&target, HTTP_TIMEOUT).await.map_err(|error| error.to_string())?;
-        if (200..400).contains(&answer.status) {
-            return Ok(());
-        }
-        return Err(format!("HTTP hook answered with status code {}", answer.status));
+        return http_get(get, pod_ip, ports).await;
     }
     if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
         return Ok(());
     }
     Err("invalid handler: it has neither exec, httpGet nor sleep".into())
+}
+
+/// Unlike for a probe, any answer will do, whatever its status.
+async fn http_get(get: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) -> Result<(), String> {
+    let port = resolve_port(&get.port, ports)?;
+    let target = http::Target {
+        tls: get.scheme.as_deref().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https")),
+        host: get.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| pod_ip.to_owned()),
+        port,
+        path: get.path.clone().unwrap_or_default(),
+        headers: get.http_headers.clone().unwrap_or_default(),
+        user_agent: "kube-lifecycle/1.36",
+        strict: false,
+    };
+    http::get(&target, HTTP_TIMEOUT).await.map(drop)
 }
 
 /// A number, or the name of one of the container's ports.
@@ -60,7 +61,24 @@ pub fn resolve_port(port: &IntOrString, ports: &[ContainerPort]) -> Result<u16, 
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_status_of_an_answer_does_not_matter() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let get = HTTPGetAction { port: IntOrString::Int(listener.local_addr().unwrap().port().into()), ..HTTPGetAction::default() };
+        tokio::spawn(async move {
+            for answer in ["HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n", ""] {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+        });
+        assert_eq!(http_get(&get, "127.0.0.1", &[]).await, Ok(()));
+        assert!(http_get(&get, "127.0.0.1", &[]).await.is_err(), "no answer is a failure");
+    }
 
     #[test]
     fn ports() {
