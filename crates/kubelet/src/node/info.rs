@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use api::Quantity;
 use api::core::v1::{NodeSwapStatus, NodeSystemInfo};
+use api::quantity::{Amount, Format};
 use base::address::outward;
 
 use crate::context::Machine;
@@ -102,6 +104,22 @@ fn meminfo(text: &str, name: &str) -> u64 {
     line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
+/// The bytes in the kernel's pools of huge pages, by the size of a page (`2Mi`).
+pub static HUGE_PAGES: LazyLock<BTreeMap<String, i64>> = LazyLock::new(|| huge_pages(Path::new("/sys/kernel/mm/hugepages")));
+
+fn huge_pages(folder: &Path) -> BTreeMap<String, i64> {
+    let pool = |entry: std::fs::DirEntry| {
+        let kilobytes: i64 = entry.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
+        let count: i64 = std::fs::read_to_string(entry.path().join("nr_hugepages")).ok()?.trim().parse().ok()?;
+        Some((binary(kilobytes * 1024).0, kilobytes * 1024 * count))
+    };
+    std::fs::read_dir(folder).into_iter().flatten().flatten().filter_map(pool).collect()
+}
+
+fn binary(bytes: i64) -> Quantity {
+    Amount::from_milli(bytes.saturating_mul(1000), Format::BinarySi).to_quantity()
+}
+
 /// Whether swap is on.
 pub fn has_swap() -> bool {
     read("/proc/swaps").lines().count() > 1
@@ -147,8 +165,6 @@ pub fn machine(settings: &Settings) -> Result<Machine, ConfigError> {
         ("memory".to_owned(), quantity(format!("{}Ki", memory / 1024))),
         ("ephemeral-storage".to_owned(), quantity(format!("{}Ki", disk / 1024))),
         ("pods".to_owned(), quantity(pods.to_string())),
-        ("hugepages-1Gi".to_owned(), quantity("0".into())),
-        ("hugepages-2Mi".to_owned(), quantity("0".into())),
     ]);
     let reserved = |name: &str| reserved(settings, name);
     let kept = |signal: &str, whole: u64| settings.config.eviction_hard.get(signal).and_then(|text| threshold(text, whole)).unwrap_or(0);
@@ -159,12 +175,15 @@ pub fn machine(settings: &Settings) -> Result<Machine, ConfigError> {
     let cpu_milli = (cpus as i64 * 1000 - reserved("cpu")).max(0);
     let cpu = if cpu_milli % 1000 == 0 { (cpu_milli / 1000).to_string() } else { format!("{cpu_milli}m") };
     let mut capacity = capacity;
+    capacity.extend(HUGE_PAGES.iter().map(|(size, bytes)| (format!("hugepages-{size}"), binary(*bytes))));
     if !settings.config.local_storage_capacity_isolation {
         capacity.remove("ephemeral-storage");
     }
     let mut allocatable = capacity.clone();
     allocatable.insert("cpu".into(), quantity(cpu));
-    allocatable.insert("memory".into(), quantity(format!("{}Ki", left(memory, "memory", "memory.available") / 1024)));
+    // The pools count as memory, but nothing else can use them.
+    let usable = left(memory, "memory", "memory.available").saturating_sub(HUGE_PAGES.values().sum::<i64>().unsigned_abs());
+    allocatable.insert("memory".into(), quantity(format!("{}Ki", usable / 1024)));
     allocatable.insert("ephemeral-storage".into(), quantity(left(disk, "ephemeral-storage", "nodefs.available").to_string()));
     let memory_bytes = units(capacity.get("memory"));
     let apparmor = read("/sys/module/apparmor/parameters/enabled").starts_with('Y');
@@ -175,6 +194,18 @@ pub fn machine(settings: &Settings) -> Result<Machine, ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pools_of_huge_pages() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, count) in [("hugepages-2048kB", "512\n"), ("hugepages-1048576kB", "0\n"), ("other", "1\n")] {
+            std::fs::create_dir(folder.path().join(name)).unwrap();
+            std::fs::write(folder.path().join(name).join("nr_hugepages"), count).unwrap();
+        }
+        let pools: Vec<String> = huge_pages(folder.path()).iter().map(|(size, bytes)| format!("{size} {}", binary(*bytes).0)).collect();
+        assert_eq!(pools, ["1Gi 0", "2Mi 1Gi"]);
+        assert!(huge_pages(&folder.path().join("none")).is_empty());
+    }
 
     #[test]
     fn thresholds() {

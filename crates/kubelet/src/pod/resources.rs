@@ -1,4 +1,4 @@
-//! Requests and limits as numbers: QoS class, CRI resources, OOM scores. Pure.
+//! Requests and limits as numbers: QoS class, CRI resources, OOM scores. Pure, but for the machine's pools of huge pages.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use api::quantity::{Amount, Format};
 use k8s_cri::v1 as pb;
 
 use super::{init_containers, is_sidecar, regular_containers, spec};
+use crate::node::info::HUGE_PAGES;
 use crate::runtime::ContainerRecord;
 
 const MIN_QUOTA_US: i64 = 1000;
@@ -127,6 +128,7 @@ pub fn to_cri(pod: &Pod, container: &Container, rules: &Rules) -> pb::LinuxConta
         cpu_period: rules.cpu_period_us.filter(|_| quota > 0).unwrap_or(0),
         memory_limit_in_bytes: memory_limit,
         oom_score_adj: oom_score_adj(pod, container, rules.memory_capacity),
+        hugepage_limits: huge_page_limits(pod, container, &HUGE_PAGES),
         ..Default::default()
     };
     if rules.unified && rules.ends_whole {
@@ -139,6 +141,19 @@ pub fn to_cri(pod: &Pod, container: &Container, rules: &Rules) -> pb::LinuxConta
         None => {}
     }
     out
+}
+
+/// Of each pool the container's limit, else the pod's, else nothing. Empty pools are left out, so that a host that has no use for the hugetlb controller
+/// needs none; where it is missing altogether, containerd skips the limits.
+fn huge_page_limits(pod: &Pod, container: &Container, pools: &BTreeMap<String, i64>) -> Vec<pb::HugepageLimit> {
+    let whole = spec(pod).resources.as_ref().and_then(|resources| resources.limits.as_ref());
+    let one = |size: &String| {
+        let name = format!("hugepages-{size}");
+        let bytes = units(limit(container, &name).or(of(whole, &name)));
+        // Cgroups call 2Mi 2MB.
+        pb::HugepageLimit { page_size: size.replace('i', "B"), limit: u64::try_from(bytes).unwrap_or(0) }
+    };
+    pools.iter().filter(|(_, bytes)| **bytes > 0).map(|(size, _)| one(size)).collect()
 }
 
 /// The container's part of the swap, which is as large as the part of the node's memory that it asks for. Only containers that may use more than they ask
@@ -270,6 +285,19 @@ mod tests {
         check(json!({"requests": {"cpu": "1", "memory": "300"}, "limits": {"memory": "300"}}), 400, "0");
         check(json!({"limits": {"cpu": "1", "memory": "300"}}), 400, "0");
         check(json!({}), 400, "0");
+    }
+
+    #[test]
+    fn limits_of_huge_pages() {
+        let pools = BTreeMap::from([("1Gi".to_owned(), 1 << 30), ("2Mi".to_owned(), 1 << 30), ("64Ki".to_owned(), 0)]);
+        let pod: Pod = serde_json::from_value(json!({"spec": {"resources": {"limits": {"hugepages-2Mi": "8Mi"}},
+            "containers": [{"name": "a", "resources": {"limits": {"hugepages-2Mi": "4Mi"}}}, {"name": "b"}]}}))
+        .unwrap();
+        let limits = |index: usize| -> Vec<String> {
+            let all = huge_page_limits(&pod, &regular_containers(&pod)[index], &pools);
+            all.iter().map(|one| format!("{} {}", one.page_size, one.limit >> 20)).collect()
+        };
+        assert_eq!([limits(0), limits(1)], [["1GB 0", "2MB 4"], ["1GB 0", "2MB 8"]]);
     }
 
     #[test]
