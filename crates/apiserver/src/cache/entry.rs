@@ -131,16 +131,25 @@ impl Entry {
 
     /// The list of who owns which fields.
     pub fn owners(&self) -> Option<Owners> {
-        let mut owners = None;
-        // It ends at the list.
+        self.of_metadata("managedFields", |list| (list != "[]").then(|| Owners::of_text(list)))
+    }
+
+    pub fn is_being_deleted(&self) -> bool {
+        self.of_metadata("deletionTimestamp", |_| Some(())).is_some()
+    }
+
+    /// What `read` makes of the JSON of a field, unless that is null.
+    fn of_metadata<T>(&self, field: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+        let mut found = None;
+        // It ends at the field.
         Cursor::of(&self.value()[self.metadata as usize..])?.fields(|from, name| {
-            if name != "managedFields" {
+            if name != field {
                 return from.jump().map(drop);
             }
-            owners = from.jump().filter(|list| !matches!(*list, "null" | "[]")).map(Owners::of_text);
+            found = from.jump().filter(|json| *json != "null").and_then(&read);
             None
         });
-        owners
+        found
     }
 
     /// The same object at another revision: what a delete event carries.

@@ -21,6 +21,12 @@ const MAX_GENERATED_PREFIX: usize = 58;
 const SUFFIX_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const GENERATE_ATTEMPTS: usize = 8;
 const CLAIM_ATTEMPTS: usize = 8;
+pub const ENDING: &str = "create not allowed while custom resource definition is terminating";
+
+/// The resource's definition is being deleted.
+pub fn is_ending(call: &Call) -> bool {
+    matches!(call.resource.row, kinds::RowRef::Defined(_)) && !call.info().verbs.contains(&"create")
+}
 
 /// A generated name that is taken is generated anew. That is too rare to keep a copy of each object for it: all begins again.
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
@@ -44,6 +50,10 @@ pub async fn create_object(call: &Call, object: Box<dyn Object>, ownership: Owne
 
 /// The object as defaults and admission make it.
 async fn shaped(call: &Call, mut object: Box<dyn Object>, ownership: &Ownership) -> Result<Draft, StatusError> {
+    // An apply comes here, too, and what it makes would keep the definition from ever going.
+    if is_ending(call) {
+        return Err(StatusError::forbidden(call.info().group, call.info().resource, call.name(), ENDING));
+    }
     place(call, object.as_mut())?;
     wipe_meta(object.meta_mut());
     let name = object.meta().name.clone().unwrap_or_default();
@@ -84,12 +94,12 @@ async fn store(call: &Call, mut object: Draft, dry_run: bool) -> Result<Option<E
     init_meta(object.meta_mut(), call.info().has_generation);
     let passed = stages::check(call, Step::new(Operation::Create, &name, dry_run), &mut object, None).await?;
     let value = write::encode(call, object.object(), object.owners()).await?;
+    let has_prefix = !is_empty(&object.meta().generate_name);
     // Before the wait for the disk, while its memory is in the processor's cache: the next request uses it again.
     drop(object);
-    let taken = || StatusError::already_exists(call.info().group, call.info().resource, &name);
     if dry_run {
         return match get::stored(call, &name).await? {
-            Some(_) => Err(taken()),
+            Some(_) => Err(taken(call, &name, has_prefix).await),
             None => write::unwritten(call, &name, value, 0).map(Some),
         };
     }
@@ -98,13 +108,23 @@ async fn store(call: &Call, mut object: Draft, dry_run: bool) -> Result<Option<E
             passed.commit();
             Ok(Some(entry))
         }
-        Put::Changed => Err(taken()),
+        Put::Changed => Err(taken(call, &name, has_prefix).await),
         Put::Claimed => {
             drop(passed);
             write::learn(call).await?;
             Ok(None)
         }
     }
+}
+
+/// Clients tell these cases apart by their words (upstream: rest.CheckGeneratedNameError and Store.create).
+async fn taken(call: &Call, name: &str, has_prefix: bool) -> StatusError {
+    let mut error = StatusError::already_exists(call.info().group, call.info().resource, name);
+    let there = get::stored(call, name).await.ok().flatten();
+    let before = if there.is_some_and(|entry| entry.is_being_deleted()) { "object is being deleted: " } else { "" };
+    let after = if has_prefix { ", the server was not able to generate a unique name for the object" } else { "" };
+    error.0.message = Some([before, error.message(), after].concat());
+    if has_prefix { error.with_retry_after(1) } else { error }
 }
 
 /// Puts the object into the request's namespace and checks that it says nothing else.

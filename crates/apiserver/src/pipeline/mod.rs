@@ -276,6 +276,9 @@ fn check_verb(call: &Call) -> Result<(), StatusError> {
         || (matches!(call.verb, "update" | "patch") && call.path.name.is_none())
         || (matches!(call.verb, "create" | "deletecollection") && call.info().is_namespaced() && call.path.namespace.is_none());
     let reviews = call.resource.collection.is_none() && call.verb == "create";
+    if call.verb == "create" && create::is_ending(call) {
+        return Err(StatusError::new(api::Reason::MethodNotAllowed, create::ENDING));
+    }
     if call.info().verbs.contains(&call.verb) && (!misplaced || reviews) { Ok(()) } else { Err(method_not_allowed()) }
 }
 

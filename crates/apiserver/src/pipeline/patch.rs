@@ -103,6 +103,10 @@ pub async fn patch(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
         check_repeated(call, validation, bytes)?;
         return apply(call, config, validation).await;
     }
+    // Upstream refuses it; our earlier versions let it pass.
+    if call.query.flag("force") {
+        call.record.warn(["force has no effect on a patch that is no apply".to_owned()]);
+    }
     let schema = call.info().schema;
     if matches!(patch, Patch::Strategic(_)) && Schema::of(schema).is_none() {
         let message = "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";

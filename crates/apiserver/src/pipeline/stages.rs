@@ -110,6 +110,9 @@ pub async fn shape(
 /// From what is wanted to what may be stored: the kind's own rules, then those of admission.
 pub async fn check(call: &Call, step: Step<'_>, wanted: &mut Draft, old: Option<&Draft>) -> Result<Passed, StatusError> {
     prepare(call, wanted.object_mut(), old.map(Draft::object));
+    if call.subresource().is_empty() {
+        kinds::stamps::taints(wanted.object_mut(), old.map(Draft::object), &write::now());
+    }
     let reserved = match call.subresource() {
         "" => Some(call.core.effects.reserve(&call.core.objects, wanted.object_mut(), old.map(Draft::object), step.dry_run)?),
         _ => None,

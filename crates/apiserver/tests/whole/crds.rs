@@ -155,7 +155,11 @@ async fn a_definition_is_served_and_goes_with_its_objects() {
     assert_eq!(code, 200);
     server.until(name, "0", |crd| crd.is_some_and(|crd| condition(crd, "Terminating").0 == "True")).await;
     let (code, refused) = server.post(CRONTABS, crontab("b", json!({"cronSpec": "* * * * */5"}))).await;
-    assert_eq!(code, 405, "{refused}");
+    assert_eq!((code, &refused["message"]), (405, &json!("create not allowed while custom resource definition is terminating")));
+    let applied = crontab("b", json!({"cronSpec": "* * * * */5"}));
+    let (code, refused) =
+        server.send(Method::PATCH, &format!("{CRONTABS}/b?fieldManager=m"), "application/apply-patch+yaml", applied).await;
+    assert_eq!(code, 403, "{refused}");
     let (_, held) = server.get(&format!("{CRDS}/{name}")).await;
     let (code, _) = server.send(Method::PATCH, &format!("{CRONTABS}/a"), MERGE, json!({"metadata": {"finalizers": null}})).await;
     assert_eq!(code, 200);

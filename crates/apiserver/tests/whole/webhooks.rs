@@ -114,6 +114,38 @@ fn map(name: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "a"}}, "data": {"a": "b"}})
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_generated_name_that_is_taken_meanwhile_is_made_anew() {
+    let server = Arc::new(server().await);
+    let (rival, taken) = (Arc::downgrade(&server), Arc::new(Mutex::new(Vec::<String>::new())));
+    let names = taken.clone();
+    let (hook, _) = hook(move |_, request| {
+        let (name, prefix) = (request["name"].as_str().unwrap(), &request["object"]["metadata"]["generateName"]);
+        if prefix == "never-" || prefix == "third-" && names.lock().len() < 2 {
+            let rival = rival.upgrade().unwrap();
+            let (code, _) = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(rival.post(MAPS, map(name))));
+            assert_eq!(code, 201);
+            names.lock().push(name.to_owned());
+        }
+        json!({"allowed": true, "warnings": [name]})
+    })
+    .await;
+    server.register(VALIDATING, "rival", &hook, json!({})).await;
+
+    let (code, made, warnings) = server.send(Method::POST, MAPS, "application/json", json!({"metadata": {"generateName": "third-"}})).await;
+    let name = made["metadata"]["name"].as_str().unwrap().to_owned();
+    assert_eq!((code, warnings), (201, vec![format!("299 - {name:?}")]), "only the last try is heard of");
+    let lost = std::mem::take(&mut *taken.lock());
+    assert!(lost.len() == 2 && !lost.contains(&name), "{lost:?} {name}");
+
+    let (code, refused) = server.post(MAPS, json!({"metadata": {"generateName": "never-"}})).await;
+    assert_eq!((code, refused["reason"].as_str(), taken.lock().len()), (409, Some("AlreadyExists"), 8));
+    assert!(
+        refused["message"].as_str().unwrap().ends_with("already exists, the server was not able to generate a unique name for the object")
+    );
+    assert_eq!(refused["details"]["retryAfterSeconds"], 1);
+}
+
 #[tokio::test]
 async fn refuses_with_its_reason_for_every_operation() {
     let server = server().await;

@@ -125,6 +125,17 @@ async fn what_go_cannot_read_is_refused_in_its_words() {
 }
 
 #[tokio::test]
+async fn a_name_that_is_taken_says_when_its_object_is_going() {
+    let (server, maps) = (server().await, "/api/v1/namespaces/default/configmaps");
+    let map = json!({"metadata": {"name": "held", "finalizers": ["a.b/c"]}});
+    server.post(maps, map.clone()).await;
+    assert_eq!(server.send(Method::POST, maps, JSON, &map).await.body["message"], r#"configmaps "held" already exists"#);
+    assert_eq!(server.send(Method::DELETE, &format!("{maps}/held"), JSON, "").await.code, 200);
+    let again = server.send(Method::POST, maps, JSON, &map).await;
+    assert_eq!((again.code, &again.body["message"]), (409, &json!(r#"object is being deleted: configmaps "held" already exists"#)));
+}
+
+#[tokio::test]
 async fn a_key_that_yaml_has_twice() {
     let server = server().await;
     let body = |name: &str| format!("metadata:\n  name: {name}\ndata:\n  a: \"1\"\n  a: \"2\"\nfoo: 1\n");
