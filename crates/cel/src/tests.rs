@@ -121,6 +121,7 @@ fn errors_in_upstreams_words() {
         ("x", "ERROR: <input>:1:1: undeclared reference to 'x' (in container '')\n | x\n | ^"),
         ("1 + 'a'", "ERROR: <input>:1:3: found no matching overload for '_+_' applied to '(int, string)'\n | 1 + 'a'\n | ..^"),
         ("'a'.startsWith(1)", "found no matching overload for 'startsWith' applied to 'string.(int)'"),
+        ("[2.0, double('NaN'), 1.0].sort()", "list elements must be comparable"),
         ("1 == 1.0", "found no matching overload for '_==_' applied to '(int, double)'"),
         ("true && 1", "found no matching overload for '_&&_' applied to '(bool, int)'"),
         ("true ? 1 : 'a'", "found no matching overload for '_?_:_' applied to '(bool, int, string)'"),

@@ -144,7 +144,8 @@ pub fn sorted<'a>(mut pairs: Vec<(Value<'a>, Value<'a>)>) -> Result<Value<'a>, E
         if pairs.iter().any(|(key, _)| key.type_name() != kind) {
             return Err(Error::failed("list elements must have the same type"));
         }
-        compare(first, first).map_err(|_| Error::failed("list elements must be comparable"))?;
+        // Each of them: one NaN leaves no order, and sorting panics.
+        pairs.iter().try_for_each(|(key, _)| compare(key, key).map(drop)).map_err(|_| Error::failed("list elements must be comparable"))?;
     }
     pairs.sort_by(|(a, _), (b, _)| a.compare(b).unwrap_or(Ordering::Equal));
     Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))

@@ -7,11 +7,10 @@ pub use plain::means_something_else;
 use std::cmp::Ordering;
 use std::fmt::Write;
 
-use base::Order;
 use serde_json::{Number, Value};
 
 use super::go::{self, Num};
-use super::json;
+use super::{gosort, json};
 
 /// Where long lines are broken, at the next space.
 const WIDTH: usize = 80;
@@ -90,7 +89,8 @@ impl Writer {
                 let outer = self.indent;
                 self.indent = Some(outer.map_or(0, |indent| indent + 2));
                 let mut fields: Vec<_> = fields.iter().collect();
-                fields.order_by(|a, b| by_key(a.0, b.0));
+                // Upstream's order goes in circles ("2", "10", "1a", "2"), on which Rust's own sorting panics.
+                gosort::sort(&mut fields, &|a, b| by_key(a.0, b.0).is_lt());
                 for (key, field) in fields {
                     self.line();
                     if key.contains(is_break) || key.len() > 128 {

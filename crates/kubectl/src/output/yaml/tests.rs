@@ -12,3 +12,9 @@ fn objects_are_written_as_upstream_writes_them() {
     }
     assert_eq!(ours.len(), wanted.len());
 }
+
+#[test]
+fn keys_without_a_sound_order_are_all_written() {
+    let keys = (1..200).flat_map(|number| [number.to_string(), format!("{number}a")]);
+    assert_eq!(text(&keys.map(|key| (key, Value::Null)).collect()).lines().count(), 398);
+}
