@@ -1,5 +1,6 @@
 //! Deletes pods from nodes with NoExecute taints when their tolerations end (pkg/controller/tainteviction).
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use api::core::v1::{Node, Taint, Toleration};
@@ -7,6 +8,7 @@ use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::common::{pods, taints};
@@ -21,6 +23,8 @@ pub struct TaintEviction {
     nodes: Informer<Node>,
     client: Client,
     recorder: Recorder,
+    /// Pods whose tolerations are running out, and since when that is known.
+    doomed: Mutex<HashMap<ObjectKey, Timestamp>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -30,17 +34,15 @@ enum Plan {
     Evict,
 }
 
-/// Every taint must be tolerated; of limited tolerations the shortest counts, from when its taint was added.
-fn plan(taints: &[&Taint], tolerations: &[Toleration], now: Timestamp) -> Plan {
+/// Every taint must be tolerated, and the first toleration that fits it counts. Its time runs from when both the taint and the pod were there; a taint that
+/// does not tell when it came, as those of `kubectl taint`, came when it was `noticed`.
+fn plan(taints: &[&Taint], tolerations: &[Toleration], arrived: Timestamp, noticed: Timestamp, now: Timestamp) -> Plan {
     let mut ends: Option<i64> = None;
     for taint in taints {
-        let matching: Vec<&Toleration> = tolerations.iter().filter(|toleration| taints::tolerates(toleration, taint)).collect();
-        if matching.is_empty() {
-            return Plan::Evict;
-        }
-        if let Some(seconds) = matching.iter().filter_map(|toleration| toleration.toleration_seconds).min() {
-            let added = taint.time_added.as_ref().map_or(now, |time| time.0);
-            let end = added.as_second().saturating_add(seconds.max(0));
+        let Some(toleration) = tolerations.iter().find(|toleration| taints::tolerates(toleration, taint)) else { return Plan::Evict };
+        if let Some(seconds) = toleration.toleration_seconds {
+            let since = taint.time_added.as_ref().map_or(noticed, |time| time.0).max(arrived);
+            let end = since.as_second().saturating_add(seconds.max(0));
             ends = Some(ends.map_or(end, |other| other.min(end)));
         }
     }
@@ -49,6 +51,14 @@ fn plan(taints: &[&Taint], tolerations: &[Toleration], now: Timestamp) -> Plan {
         Some(left) if left <= 0 => Plan::Evict,
         Some(left) => Plan::EvictAfter(Duration::from_secs(u64::try_from(left).unwrap_or(0))),
     }
+}
+
+/// When the pod came to its node.
+fn arrival(pod: &KnownPod) -> Timestamp {
+    let status = pod.status.as_ref();
+    let scheduled = status.and_then(|status| status.conditions.as_ref()?.iter().find(|condition| condition.type_ == "PodScheduled"));
+    let time = status.and_then(|status| status.start_time.as_ref()).or_else(|| scheduled?.last_transition_time.as_ref());
+    time.or(pod.metadata.creation_timestamp.as_ref()).map_or(Timestamp::UNIX_EPOCH, |time| time.0)
 }
 
 /// The values of `BY_NODE`.
@@ -60,18 +70,22 @@ impl TaintEviction {
     pub fn new(context: &Context) -> Self {
         let pods = context.informer::<KnownPod>();
         pods.index(BY_NODE, by_node);
-        Self { pods, nodes: context.informer(), client: context.client(SERVICE_ACCOUNT), recorder: context.recorder(SERVICE_ACCOUNT) }
+        Self {
+            pods,
+            nodes: context.informer(),
+            client: context.client(SERVICE_ACCOUNT),
+            recorder: context.recorder(SERVICE_ACCOUNT),
+            doomed: Mutex::default(),
+        }
+    }
+
+    fn tell(&self, pod: &KnownPod, note: String) {
+        self.recorder.event(&client::object_ref(pod), EventType::Normal, "TaintManagerEviction", "", note);
     }
 
     async fn evict(&self, key: &ObjectKey, pod: &KnownPod) -> Result<()> {
         let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
-        self.recorder.event(
-            &client::object_ref(pod),
-            EventType::Normal,
-            "TaintManagerEviction",
-            "",
-            format!("Marking for deletion Pod {key}"),
-        );
+        self.tell(pod, format!("Marking for deletion Pod {key}"));
         disrupt(&api, pod, "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint").await
     }
 }
@@ -114,7 +128,7 @@ impl Controller for TaintEviction {
         self.nodes.on_change(move |delta| {
             let Some(node) = delta.current() else { return };
             let changed = delta.old().is_none_or(|old| taints::of(old) != taints::of(node));
-            if changed && taints::no_execute(node).next().is_some() {
+            if changed && delta.old().into_iter().chain([node]).any(|node| taints::no_execute(node).next().is_some()) {
                 pods.by_index(BY_NODE, node.metadata.name.as_deref().unwrap_or_default())
                     .iter()
                     .for_each(|pod| queue.add(client::key_of(&**pod)));
@@ -128,14 +142,24 @@ impl Controller for TaintEviction {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
+        let (noticed, now) = (self.doomed.lock().remove(key), base::clock::now());
         let Some(pod) = self.pods.get_key(key).filter(|pod| !pods::is_terminating(pod)) else { return Ok(Next::Done) };
         let Some(node) = pod.node_name().and_then(|name| self.nodes.get(None, name)) else { return Ok(Next::Done) };
         let taints: Vec<&Taint> = taints::no_execute(&node).collect();
-        match plan(&taints, taints::tolerations(&pod), base::clock::now()) {
+        let plan = plan(&taints, taints::tolerations(&pod), arrival(&pod), noticed.unwrap_or(now), now);
+        if plan != Plan::Stay {
+            self.doomed.lock().insert(key.clone(), noticed.unwrap_or(now));
+        }
+        match plan {
+            Plan::Stay if noticed.is_some() => {
+                self.tell(&pod, format!("Cancelling deletion of Pod {key}"));
+                Ok(Next::Done)
+            }
             Plan::Stay => Ok(Next::Done),
             Plan::EvictAfter(delay) => Ok(Next::After(delay)),
             Plan::Evict => {
                 self.evict(key, &pod).await?;
+                self.doomed.lock().remove(key);
                 Ok(Next::Done)
             }
         }
@@ -172,8 +196,9 @@ mod tests {
             toleration_seconds: seconds,
             ..Toleration::default()
         };
-        let check =
-            |age: i64, tolerations: &[Toleration], expected: Plan| assert_eq!(plan(&[&taint("a", age)], tolerations, now), expected);
+        let ago = |seconds: i64| Timestamp::from_second(100_000 - seconds).expect("in range");
+        let of = |taints: &[&Taint], tolerations: &[Toleration]| plan(taints, tolerations, ago(50_000), now, now);
+        let check = |age: i64, tolerations: &[Toleration], expected: Plan| assert_eq!(of(&[&taint("a", age)], tolerations), expected);
         let after = |seconds| Plan::EvictAfter(Duration::from_secs(seconds));
         check(0, &[], Plan::Evict);
         check(0, &[tolerate("b", None)], Plan::Evict);
@@ -182,8 +207,15 @@ mod tests {
         check(100, &[tolerate("a", Some(300))], after(200));
         check(300, &[tolerate("a", Some(300))], Plan::Evict);
         check(0, &[tolerate("a", Some(0))], Plan::Evict);
-        check(0, &[tolerate("a", Some(300)), tolerate("a", Some(30))], after(30));
-        assert_eq!(plan(&[], &[], now), Plan::Stay);
-        assert_eq!(plan(&[&taint("a", 0), &taint("b", 0)], &[tolerate("a", None)], now), Plan::Evict);
+        check(0, &[tolerate("a", Some(300)), tolerate("a", Some(30))], after(300));
+        check(0, &[tolerate("", None), tolerate("a", Some(30))], Plan::Stay);
+        assert_eq!(of(&[], &[]), Plan::Stay);
+        assert_eq!(of(&[&taint("a", 0), &taint("b", 0)], &[tolerate("a", None)]), Plan::Evict);
+        assert_eq!(of(&[&taint("a", 0), &taint("b", 0)], &[tolerate("a", Some(300)), tolerate("b", Some(30))]), after(30));
+
+        let (minute, undated) = ([tolerate("a", Some(60))], Taint { time_added: None, ..taint("a", 0) });
+        assert_eq!(plan(&[&taint("a", 9000)], &minute, ago(10), now, now), after(50), "a new pod on a node with an old taint");
+        assert_eq!(plan(&[&undated], &minute, ago(9000), ago(20), now), after(40));
+        assert_eq!(plan(&[&undated], &minute, ago(9000), ago(60), now), Plan::Evict);
     }
 }
