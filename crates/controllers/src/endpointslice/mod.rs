@@ -3,6 +3,7 @@
 mod plan;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "endpointslice-controller";
 const BY_SERVICE: &str = "service";
+/// Index of the Services that are shared out among zones.
+const ZONED: &str = "zoned";
 
 pub struct EndpointSliceController {
     services: Informer<Service>,
@@ -37,8 +40,10 @@ impl EndpointSliceController {
     pub fn new(context: &Context, max_per_slice: usize) -> Self {
         let slices = context.informer::<EndpointSlice>();
         slices.index(BY_SERVICE, |slice| service_of(slice).map(|key| key.to_string()).into_iter().collect());
+        let services = context.informer::<Service>();
+        services.index(ZONED, |service| zones::is_asked_for(service).then(|| ZONED.to_owned()).into_iter().collect());
         Self {
-            services: context.informer(),
+            services,
             pods: context.informer(),
             nodes: context.informer(),
             slices,
@@ -56,7 +61,8 @@ impl EndpointSliceController {
         let names = pods.iter().filter_map(|pod| pod.node_name());
         let nodes: HashMap<String, Arc<Node>> = names.filter_map(|name| Some((name.to_owned(), self.nodes.get(None, name)?))).collect();
         let slices = self.slices.by_index(BY_SERVICE, &key.to_string());
-        Some(Snapshot { service, pods, nodes, slices, max_per_slice: self.max_per_slice })
+        let zones = zones::is_asked_for(&service).then(|| zones::sizes(&self.nodes.list()));
+        Some(Snapshot { service, pods, nodes, slices, zones, max_per_slice: self.max_per_slice })
     }
 
     async fn apply(&self, key: &ObjectKey, plan: plan::Plan) -> Result<()> {
@@ -136,6 +142,13 @@ impl Controller for EndpointSliceController {
             [delta.old(), delta.current()].into_iter().flatten().filter_map(|slice| service_of(slice)).for_each(|key| slices.add(key))
         });
         watch_pods(&self.pods, &self.services, queue);
+        let (services, queue) = (self.services.clone(), queue.clone());
+        self.nodes.on_change(move |delta| {
+            let zoned = services.by_index(ZONED, ZONED);
+            if !zoned.is_empty() && delta.old().and_then(|node| zones::share(node)) != delta.current().and_then(|node| zones::share(node)) {
+                zoned.iter().for_each(|service| queue.add(client::key_of(&**service)));
+            }
+        });
     }
 
     async fn synced(&self) {
@@ -156,7 +169,11 @@ impl Controller for EndpointSliceController {
         }
         let Some(snapshot) = self.snapshot(key, service.clone()) else { return Ok(Next::Done) };
         let count = snapshot.pods.len();
-        if let Err(error) = self.apply(key, plan::plan(&snapshot)).await {
+        let mut plan = plan::plan(&snapshot);
+        if let Some(why) = plan.unshared.take() {
+            self.recorder.event(&client::object_ref(&*service), EventType::Warning, "TopologyAwareHintsDisabled", "", why);
+        }
+        if let Err(error) = self.apply(key, plan).await {
             if !error.is_conflict() {
                 let note = format!("Error updating Endpoint Slices for Service {key}: {error}");
                 self.recorder.event(&client::object_ref(&*service), EventType::Warning, "FailedToUpdateEndpointSlices", "", note);

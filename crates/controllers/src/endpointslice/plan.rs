@@ -9,13 +9,14 @@ use api::meta::v1::ObjectMeta;
 use base::Order;
 use client::known::KnownPod;
 
+use super::zones;
 use crate::common::{pods, services};
 
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
-const ZONE: &str = "topology.kubernetes.io/zone";
+pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 pub struct Snapshot {
     pub service: Arc<Service>,
@@ -25,6 +26,8 @@ pub struct Snapshot {
     /// The Service's slices that this controller manages.
     pub slices: Vec<Arc<EndpointSlice>>,
     pub max_per_slice: usize,
+    /// Where the Service asks to be shared out by them.
+    pub zones: Option<zones::Sizes>,
 }
 
 #[derive(Debug, Default)]
@@ -32,6 +35,8 @@ pub struct Plan {
     pub create: Vec<EndpointSlice>,
     pub update: Vec<EndpointSlice>,
     pub delete: Vec<Arc<EndpointSlice>>,
+    /// Why zones get no endpoints of their own.
+    pub unshared: Option<String>,
 }
 
 pub fn plan(snapshot: &Snapshot) -> Plan {
@@ -59,6 +64,14 @@ fn plan_family(snapshot: &Snapshot, family: &str, plan: &mut Plan) {
         let ports = ports(&snapshot.service, pod);
         let group = wanted.entry(ports_key(&ports)).or_insert_with(|| (ports, Vec::new()));
         group.1.push(endpoint(snapshot, pod, addresses));
+    }
+    if let Some(sizes) = &snapshot.zones {
+        let is_ready = |endpoint: &&mut Endpoint| endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(true));
+        let mut ready: Vec<&mut Endpoint> = wanted.values_mut().flat_map(|(_, endpoints)| endpoints).filter(is_ready).collect();
+        ready.order_by(|one, other| one.addresses.cmp(&other.addresses));
+        if let Err(why) = zones::hint(sizes, &mut ready) {
+            plan.unshared = Some(format!("{why}, addressType: {family}"));
+        }
     }
     let mut existing: HashMap<String, Vec<&Arc<EndpointSlice>>> = HashMap::new();
     for slice in snapshot.slices.iter().filter(|slice| slice.address_type == family && slice.metadata.deletion_timestamp.is_none()) {
@@ -167,7 +180,7 @@ fn endpoint(snapshot: &Snapshot, pod: &KnownPod, addresses: Vec<String>) -> Endp
     Endpoint {
         addresses,
         conditions: Some(EndpointConditions { ready: Some(ready), serving: Some(serving), terminating: Some(terminating) }),
-        hints: hints(&snapshot.service, ready, zone.as_deref(), node_name.as_deref()),
+        hints: hints(&snapshot.service, ready, zone.as_deref(), node_name.as_deref()).filter(|_| snapshot.zones.is_none()),
         hostname: services::hostname(&snapshot.service, pod),
         node_name,
         target_ref: Some(services::target_ref(pod)),

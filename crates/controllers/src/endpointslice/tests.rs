@@ -47,6 +47,7 @@ fn snapshot(service: Arc<Service>, pods: &[&str], slices: Vec<EndpointSlice>) ->
     });
     Snapshot {
         service,
+        zones: None,
         pods: pods.iter().map(|text| pod(text)).collect(),
         nodes: HashMap::from([("n1".to_owned(), Arc::new(node))]),
         slices: slices.collect(),
