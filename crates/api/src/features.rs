@@ -86,6 +86,18 @@ pub fn boolean(text: &str) -> Option<bool> {
     }
 }
 
+/// As a node declares it in its status.
+pub const RESTARTS_ALL: &str = "RestartAllContainersOnContainerExits";
+
+/// What a node must have declared to be given such a pod.
+pub fn needed_of_node(spec: &crate::core::v1::PodSpec) -> Vec<&'static str> {
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let restarts_all =
+        containers.flat_map(|one| one.restart_policy_rules.iter().flatten()).any(|rule| rule.action == "RestartAllContainers");
+    let shares_network = spec.host_network == Some(true) && spec.host_users == Some(false);
+    restarts_all.then_some(RESTARTS_ALL).into_iter().chain(shares_network.then_some("UserNamespacesHostNetworkSupport")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

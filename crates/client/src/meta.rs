@@ -75,3 +75,38 @@ pub fn owner_reference<K: Resource<DynamicType = ()>>(owner: &K) -> OwnerReferen
 pub fn revision_of(meta: &ObjectMeta) -> u64 {
     meta.resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
+
+/// Makes a type with a field `metadata` one that pods are asked for as.
+#[macro_export]
+macro_rules! stands_for_pod {
+    ($type:ty) => {
+        impl $crate::Resource for $type {
+            type DynamicType = ();
+            type Scope = $crate::kube::core::NamespaceResourceScope;
+
+            fn kind(_: &()) -> std::borrow::Cow<'_, str> {
+                "Pod".into()
+            }
+
+            fn group(_: &()) -> std::borrow::Cow<'_, str> {
+                "".into()
+            }
+
+            fn version(_: &()) -> std::borrow::Cow<'_, str> {
+                "v1".into()
+            }
+
+            fn plural(_: &()) -> std::borrow::Cow<'_, str> {
+                "pods".into()
+            }
+
+            fn meta(&self) -> &$crate::kube::core::ObjectMeta {
+                &self.metadata
+            }
+
+            fn meta_mut(&mut self) -> &mut $crate::kube::core::ObjectMeta {
+                &mut self.metadata
+            }
+        }
+    };
+}

@@ -72,6 +72,10 @@ impl Recorder {
 
     fn record(&self, regarding: &ObjectReference, event_type: EventType, reason: &str, action: &str, mut note: String) {
         let Ok(place) = self.sender.try_reserve() else {
+            if self.sender.is_closed() {
+                // The process is ending.
+                return;
+            }
             // A line for each would cost nearly as much as writing them.
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             if dropped.is_power_of_two() || dropped.is_multiple_of(10_000) {

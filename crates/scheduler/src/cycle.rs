@@ -259,10 +259,12 @@ impl<'a> Attempt<'a> {
 
     /// As `narrow`, but a node that has passed for such a pod is not looked at until it changes.
     fn narrow_unknown(&mut self, nodes: &mut Vec<u32>, passes: &mut Worth) {
+        // That it has a number at all says so.
+        const PASSED: i64 = 0;
         let mut unknown: Vec<u32> = nodes.iter().copied().filter(|place| passes.of(*place).is_none()).collect();
         let asked = unknown.len();
         self.narrow(&mut unknown);
-        unknown.iter().for_each(|place| passes.set(*place, 0));
+        unknown.iter().for_each(|place| passes.set(*place, PASSED));
         if unknown.len() < asked {
             nodes.retain(|place| passes.of(*place).is_some());
         }

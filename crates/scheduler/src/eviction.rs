@@ -16,15 +16,23 @@ impl Shared {
         }
         // The last one goes when the pod may be woken again: its end is the event that wakes it.
         let Some((last, others)) = room.victims.split_last() else { return self.release(pod) };
-        let evictions = others.iter().map(|victim| self.outcomes.evict(victim, pod, &room.node));
+        let evictions = others.iter().map(|victim| self.evict(victim, pod, &room.node));
         let mut done = futures::future::join_all(evictions).await.into_iter().all(|done| done);
         self.release(pod);
-        done &= self.outcomes.evict(last, pod, &room.node).await;
+        done &= self.evict(last, pod, &room.node).await;
         if !done {
             // No event may come: the pod is tried again without one.
             self.state.lock().queue.retry(&pod.uid, clock::monotonic());
             self.wake.notify_one();
         }
+    }
+
+    async fn evict(&self, victim: &PodInfo, pod: &PodInfo, node: &str) -> bool {
+        if self.state.lock().call_off(&victim.uid) {
+            self.changes.send_modify(|count| *count += 1);
+            return true;
+        }
+        self.outcomes.evict(victim, pod, node).await
     }
 
     fn release(&self, pod: &PodInfo) {

@@ -61,7 +61,12 @@ impl Extender {
         let url = &self.file.url_prefix;
         let fault = |error: &dyn std::fmt::Display| SchedulerError::Config(format!("extender {url}: {error}"));
         let tls = self.file.tls_config.clone().unwrap_or_default();
-        let cluster = json!({ "server": url.trim_end_matches('/'), "insecure-skip-tls-verify": tls.insecure, "tls-server-name": tls.server_name,
+        // As upstream: `enableHTTPS` without an authority takes any certificate.
+        let is_unchecked = tls.insecure || self.file.enable_https && tls.ca_file.is_none() && tls.ca_data.is_none();
+        if is_unchecked {
+            tracing::warn!(url, "the extender's certificate is not checked; tlsConfig.caFile names an authority for it");
+        }
+        let cluster = json!({ "server": url.trim_end_matches('/'), "insecure-skip-tls-verify": is_unchecked, "tls-server-name": tls.server_name,
             "certificate-authority": tls.ca_file, "certificate-authority-data": tls.ca_data });
         let user = json!({ "client-certificate": tls.cert_file, "client-certificate-data": tls.cert_data, "client-key": tls.key_file,
             "client-key-data": tls.key_data });
@@ -120,7 +125,7 @@ impl Extender {
             return Ok(());
         }
         let answer = self.ask(&self.file.filter_verb, self.question(pod, nodes)).await?;
-        let left = answer.nodes()?;
+        let left = answer.nodes();
         for (node, reason) in answer.texts("failedNodes") {
             advice.refuse(&node, &reason, true);
         }

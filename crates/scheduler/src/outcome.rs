@@ -103,19 +103,21 @@ impl Outcomes {
     /// only logged: the next attempt reports again.
     pub async fn report(&self, pod: &PodInfo, reason: &str, message: &str, promised: Option<&str>) {
         self.recorder.event(&client::object_ref(pod.pod.as_ref()), EventType::Warning, "FailedScheduling", "Scheduling", message);
-        let known = pod.pod.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|condition| {
-            condition.type_ == "PodScheduled"
-                && condition.reason.as_deref() == Some(reason)
-                && condition.message.as_deref() == Some(message)
-        });
+        let mut conditions = pod.pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let before = conditions.find(|condition| condition.type_ == "PodScheduled" && condition.status == "False");
+        let known = before.is_some_and(|before| before.reason.as_deref() == Some(reason) && before.message.as_deref() == Some(message));
         let promised = promised.filter(|node| *node != pod.nominated_node().unwrap_or_default());
         if known && promised.is_none() {
             return;
         }
         let mut status = json!({ "conditions": [{
             "type": "PodScheduled", "status": "False", "reason": reason, "message": message,
-            "observedGeneration": pod.pod.metadata.generation, "lastProbeTime": null, "lastTransitionTime": now(),
+            "observedGeneration": pod.pod.metadata.generation, "lastProbeTime": null,
         }] });
+        // Autoscalers go by how long a pod has waited.
+        if before.is_none_or(|before| before.last_transition_time.is_none()) {
+            status["conditions"][0]["lastTransitionTime"] = now().into();
+        }
         if let Some(node) = promised {
             status["nominatedNodeName"] = Some(node).filter(|node| !node.is_empty()).into();
         }

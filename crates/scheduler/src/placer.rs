@@ -1,6 +1,6 @@
 //! What the scheduler knows, and its decisions: events come in, placements come out. No I/O: the API is up to `scheduler`.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +59,8 @@ pub struct Placer {
     pub start: usize,
     /// Pods that have a node and may not be bound yet.
     pub(crate) waiting: Waiting,
+    /// The uids of pods that have a node and wait for their volumes and devices.
+    pub(crate) preparing: HashSet<String>,
     /// What is decided and was not told yet.
     pub(crate) done: VecDeque<Next>,
     pub(crate) rules: Arc<Rules>,
@@ -89,7 +91,16 @@ pub struct Outcome {
 impl Placer {
     pub fn new(rules: Arc<Rules>, wake: Arc<Notify>, initial_backoff: Duration, max_backoff: Duration) -> Self {
         let queue = Queue::new(initial_backoff, max_backoff);
-        Self { cluster: Cache::default(), queue, start: 0, waiting: Waiting::new(), done: VecDeque::new(), rules, wake }
+        Self {
+            cluster: Cache::default(),
+            queue,
+            start: 0,
+            waiting: Waiting::new(),
+            preparing: HashSet::new(),
+            done: VecDeque::new(),
+            rules,
+            wake,
+        }
     }
 
     /// Goes on until something is decided; a placement already counts when this returns. `others`: whether somebody else has a say on the pod.
@@ -120,6 +131,7 @@ impl Placer {
 
     /// What was decided counts from now on: the pod on its node, or the room that is made for it. `next` tells it.
     pub fn settle(&mut self, queued: QueuedPod, decision: Result<String, NoFit>, now: Instant) {
+        let guest = self.guest(&queued.pod.uid);
         match decision {
             Ok(node) => {
                 self.cluster.assume(queued.pod.clone(), &node);
@@ -128,6 +140,32 @@ impl Placer {
             }
             Err(no_fit) => self.reject(queued, no_fit, now),
         }
+        self.see_off(guest);
+    }
+
+    /// The pod with the node on which room is kept for it.
+    fn guest(&self, uid: &str) -> Option<(Arc<PodInfo>, String)> {
+        let nominations = self.cluster.nominations();
+        let node = nominations.node_of(uid)?;
+        Some((nominations.on(node).iter().find(|pod| pod.uid == uid)?.clone(), node.to_owned()))
+    }
+
+    /// Room that was kept in vain is for others.
+    fn see_off(&mut self, guest: Option<(Arc<PodInfo>, String)>) {
+        let Some((pod, node)) = guest else { return };
+        let now = self.cluster.nominations().node_of(&pod.uid).or_else(|| Some(&*self.cluster.node_of(&pod.uid)?.name));
+        if now != Some(&node) {
+            self.wake_others(&ClusterEvent::PodLeft(&pod));
+        }
+    }
+
+    /// A pod that is in the way and not bound yet need not be deleted: it looks for another node. False: it is too late for that.
+    pub(crate) fn call_off(&mut self, uid: &str) -> bool {
+        if let Some(waiter) = self.waiting.remove(uid) {
+            self.undo(&waiter.queued, &waiter.node, true);
+            return true;
+        }
+        self.preparing.remove(uid)
     }
 
     pub(crate) fn reject(&mut self, queued: QueuedPod, no_fit: NoFit, now: Instant) {
@@ -150,9 +188,13 @@ impl Placer {
         self.done.push_back(Next::Decided(queued, Err(outcome)));
     }
 
-    /// The placement did not come about: the node is free again. `again`: the pod still exists, and waits.
+    /// The placement did not come about: the node is free again. `again`: the pod waits, unless events have told that it is gone or bound.
     pub fn undo(&mut self, queued: &QueuedPod, node: &str, again: bool) {
         self.release(&queued.pod, node);
+        let known = self.cluster.node_of(&queued.pod.uid).and_then(|node| node.pods.iter().find(|pod| pod.uid == queued.pod.uid));
+        if known.is_none_or(|known| known.node_name().is_some()) {
+            return;
+        }
         self.cluster.remove_pod(&queued.pod.uid);
         if again {
             self.queue.put_back(queued.clone(), clock::monotonic());
@@ -199,6 +241,13 @@ impl Placer {
 
     /// True when the pod is gone or over.
     pub fn pod_changed(&mut self, delta: &Delta<KnownPod>) -> bool {
+        let guest = self.guest(delta.object().metadata.uid.as_deref().unwrap_or_default());
+        let has_ended = self.take_in(delta);
+        self.see_off(guest);
+        has_ended
+    }
+
+    fn take_in(&mut self, delta: &Delta<KnownPod>) -> bool {
         let (old, pod) = match delta {
             Delta::Added(pod) => (None, pod),
             Delta::Updated { old, new } => (Some(old), new),
@@ -231,6 +280,10 @@ impl Placer {
             self.wake_others(&ClusterEvent::PodPlaced(&PodInfo::new(pod.clone())));
         } else if !old.is_none_or(same) {
             self.wake_others(&ClusterEvent::PodChanged(&PodInfo::new(pod.clone())));
+        }
+        // It may have become smaller.
+        if let Some(old) = old.filter(|old| old.node_name().is_some() && !old.has_size_of(pod)) {
+            self.wake_others(&ClusterEvent::PodLeft(&PodInfo::new(old.clone())));
         }
     }
 
@@ -316,3 +369,6 @@ impl Placer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

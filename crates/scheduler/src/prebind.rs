@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
-use api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+use api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use client::{Delta, Informer, Informers, Object};
 
 use crate::framework::{ClusterEvent, PreBind, VolumeWrite};
@@ -19,6 +19,7 @@ pub(crate) struct Followed {
     _claims: Informer<PersistentVolumeClaim>,
     _volumes: Informer<PersistentVolume>,
     _classes: Informer<StorageClass>,
+    _attachments: Informer<VolumeAttachment>,
     _drivers: (Informer<CSIDriver>, Informer<CSINode>, Informer<CSIStorageCapacity>),
     _devices: (Informer<ResourceClaim>, Informer<ResourceSlice>, Informer<DeviceClass>),
 }
@@ -55,6 +56,14 @@ pub(crate) async fn follow(shared: &Arc<Shared>, informers: &Informers) -> Follo
         state.wake_others(&ClusterEvent::VolumesChanged);
         on.changes.send_modify(|count| *count += 1);
     });
+    let (attachments, on) = (informers.of::<VolumeAttachment>(), shared.clone());
+    attachments.on_change(move |delta| {
+        let mut state = on.state.lock();
+        state.cluster.volumes.attachment_changed(delta);
+        if delta.current().is_none() {
+            state.wake_others(&ClusterEvent::VolumesChanged);
+        }
+    });
     let classes = known(shared, informers, |cluster| &mut cluster.volumes.classes);
     let drivers = known(shared, informers, |cluster| &mut cluster.volumes.drivers);
     let nodes = known(shared, informers, |cluster| &mut cluster.volumes.nodes);
@@ -69,8 +78,15 @@ pub(crate) async fn follow(shared: &Arc<Shared>, informers: &Informers) -> Follo
         }),
     );
     tokio::join!(claims.synced(), volumes.synced(), classes.synced(), drivers.synced(), nodes.synced(), capacities.synced());
-    tokio::join!(devices.0.synced(), devices.1.synced(), devices.2.synced());
-    Followed { _claims: claims, _volumes: volumes, _classes: classes, _drivers: (drivers, nodes, capacities), _devices: devices }
+    tokio::join!(devices.0.synced(), devices.1.synced(), devices.2.synced(), attachments.synced());
+    Followed {
+        _claims: claims,
+        _volumes: volumes,
+        _classes: classes,
+        _attachments: attachments,
+        _drivers: (drivers, nodes, capacities),
+        _devices: devices,
+    }
 }
 
 impl Shared {
@@ -78,7 +94,9 @@ impl Shared {
     pub(crate) async fn prepare_claims(&self, pod: &PodInfo, node: &str) -> Result<(), BindError> {
         let Some(profile) = self.profile(pod) else { return Err(BindError::Gone) };
         let done = tokio::time::timeout(profile.volume_timeout, self.pre_bind(pod, node)).await;
+        let is_called_off = !self.state.lock().preparing.remove(&pod.uid);
         let cause = match done.unwrap_or_else(|_| Err(Some(failed("VolumeBinding", "context deadline exceeded")))) {
+            Ok(()) if is_called_off => "the node is needed for a pod of higher priority".into(),
             Ok(()) => return Ok(()),
             Err(None) => return Err(BindError::Gone),
             Err(Some(cause)) => cause,
@@ -145,6 +163,10 @@ impl Shared {
         let state = self.state.lock();
         let node = state.cluster.node(node).filter(|_| state.cluster.is_placed(&pod.uid))?;
         let profile = self.profile(pod)?;
+        if !state.preparing.contains(&pod.uid) {
+            // It was called off: there is nothing to wait for.
+            return Some(("", PreBind::Ready));
+        }
         let mut answers = profile.at(&profile.stages.pre_bind).map(|plugin| (plugin.name(), plugin.pre_bind(pod, node, &state.cluster)));
         Some(answers.find(|(_, answer)| !matches!(answer, PreBind::Ready)).unwrap_or(("", PreBind::Ready)))
     }

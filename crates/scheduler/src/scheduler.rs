@@ -170,7 +170,11 @@ impl Shared {
             let shared = self.clone();
             self.metrics.decided(queued.tried.elapsed());
             // Volumes may take minutes; others are bound meanwhile.
-            let permit = Some(permit).filter(|_| decision.is_err() || !waits_for_claims(&queued.pod));
+            let prepares = decision.is_ok() && waits_for_claims(&queued.pod);
+            let permit = Some(permit).filter(|_| !prepares);
+            if prepares {
+                self.state.lock().preparing.insert(queued.pod.uid.clone());
+            }
             tasks.spawn("scheduler-outcome", async move {
                 shared.carry_out(queued, decision).await;
                 drop(permit);

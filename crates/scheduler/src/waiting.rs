@@ -17,8 +17,8 @@ use crate::state::queue::QueuedPod;
 pub(crate) type Waiting = HashMap<String, Waiter>;
 
 pub(crate) struct Waiter {
-    queued: QueuedPod,
-    node: String,
+    pub queued: QueuedPod,
+    pub node: String,
     since: Instant,
     /// Who has it wait, and how long at the most.
     by: Vec<(&'static str, Duration)>,

@@ -6,16 +6,13 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
-
 use api::core::v1::{Pod, PodStatus};
 use api::meta::v1::ObjectMeta;
 use codec::{Codec, Cursor, Manner, Part};
-use kube::Resource;
 use serde_json::Value;
 
 pub use self::spec::KnownSpec;
-pub use self::status::{Ended, KnownContainer, KnownStatus};
+pub use self::status::{Ended, KnownContainer, KnownStatus, Resizing};
 
 /// Its fields have the names of a Pod's. Written it is its metadata alone, which no server takes for the object: it can only be patched.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -43,6 +40,15 @@ impl KnownPod {
             (Some(own), Some(other)) => std::ptr::eq(own, other) || own == other,
             (own, other) => own.is_none() && other.is_none(),
         }
+    }
+
+    pub fn resizing(&self) -> Option<&Resizing> {
+        self.status.as_ref()?.resizing.as_deref()
+    }
+
+    /// Whether both ask for the same and hold the same.
+    pub fn has_size_of(&self, other: &Self) -> bool {
+        self.has_spec_of(other) && self.resizing() == other.resizing()
     }
 
     /// As `api::volumes::claims_among`.
@@ -85,34 +91,7 @@ impl From<&Pod> for KnownPod {
     }
 }
 
-impl Resource for KnownPod {
-    type DynamicType = ();
-    type Scope = kube::core::NamespaceResourceScope;
-
-    fn kind(_: &()) -> Cow<'_, str> {
-        Pod::kind(&())
-    }
-
-    fn group(_: &()) -> Cow<'_, str> {
-        Pod::group(&())
-    }
-
-    fn version(_: &()) -> Cow<'_, str> {
-        Pod::version(&())
-    }
-
-    fn plural(_: &()) -> Cow<'_, str> {
-        Pod::plural(&())
-    }
-
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.metadata
-    }
-}
+crate::stands_for_pod!(KnownPod);
 
 impl Codec for KnownPod {
     fn decode(json: &[u8]) -> Result<Self, codec::Error> {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 /// Fields that are kept as they are.
 const OF_POD: &[&str] = &[
     "hostNetwork",
+    "hostUsers",
     "nodeSelector",
     "overhead",
     "preemptionPolicy",
@@ -25,7 +26,7 @@ const OF_POD: &[&str] = &[
     "tolerations",
     "topologySpreadConstraints",
 ];
-const OF_CONTAINER: &[&str] = &["image", "name", "ports", "resources", "restartPolicy"];
+const OF_CONTAINER: &[&str] = &["image", "name", "ports", "resources", "restartPolicy", "restartPolicyRules"];
 /// These only of the few pods that have SELinux labels of their own, which are warned about.
 const OF_LABELLED: &[&str] = &["securityContext", "volumeMounts"];
 /// Volumes that are made on the node for the pod alone are left out.

@@ -1,5 +1,8 @@
 //! What is kept of a pod's status.
 
+use std::collections::BTreeMap;
+
+use api::Quantity;
 use api::core::v1::{ContainerStatus, PodCondition, PodExtendedResourceClaimStatus, PodIP, PodResourceClaimStatus, PodStatus};
 use api::meta::v1::Time;
 
@@ -19,6 +22,28 @@ pub struct KnownStatus {
     pub pod_ips: Option<Vec<PodIP>>,
     pub container_statuses: Option<Vec<KnownContainer>>,
     pub init_container_statuses: Option<Vec<KnownContainer>>,
+    pub resizing: Option<Box<Resizing>>,
+}
+
+/// Of a pod whose containers have another size than its spec says.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Resizing {
+    pub is_infeasible: bool,
+    /// By container what the node has granted, and what is in effect.
+    pub held: Vec<(String, BTreeMap<String, Quantity>)>,
+}
+
+impl Resizing {
+    fn of(status: &PodStatus) -> Option<Box<Self>> {
+        let conditions = || status.conditions.iter().flatten().filter(|condition| condition.type_.starts_with("PodResize"));
+        conditions().next()?;
+        let mut held = Vec::new();
+        for container in status.container_statuses.iter().chain(&status.init_container_statuses).flatten() {
+            let in_effect = container.resources.iter().flat_map(|resources| &resources.requests);
+            held.extend(container.allocated_resources.iter().chain(in_effect).map(|amounts| (container.name.clone(), amounts.clone())));
+        }
+        Some(Box::new(Self { is_infeasible: conditions().any(|condition| condition.reason.as_deref() == Some("Infeasible")), held }))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +75,7 @@ impl From<PodStatus> for KnownStatus {
         };
         status.pod_ips.iter_mut().for_each(Vec::shrink_to_fit);
         Self {
+            resizing: Resizing::of(&status),
             phase: status.phase,
             start_time: status.start_time,
             conditions: status.conditions,

@@ -1,12 +1,10 @@
 //! A pod as the watch brings it, not yet decoded: half of what comes is the echo of our own writes, and the rest may wait long for its turn.
 
-use std::borrow::Cow;
 use std::net::Ipv4Addr;
 
 use api::core::v1::Pod;
 use api::meta::v1::ObjectMeta;
 use codec::{Codec, Cursor};
-use kube::Resource;
 use serde_json::Value;
 
 #[derive(Clone, Debug, Default)]
@@ -72,34 +70,7 @@ impl Codec for Heard {
     }
 }
 
-impl Resource for Heard {
-    type DynamicType = ();
-    type Scope = kube::core::NamespaceResourceScope;
-
-    fn kind(_: &()) -> Cow<'_, str> {
-        Pod::kind(&())
-    }
-
-    fn group(_: &()) -> Cow<'_, str> {
-        Pod::group(&())
-    }
-
-    fn version(_: &()) -> Cow<'_, str> {
-        Pod::version(&())
-    }
-
-    fn plural(_: &()) -> Cow<'_, str> {
-        Pod::plural(&())
-    }
-
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.metadata
-    }
-}
+client::stands_for_pod!(Heard);
 
 #[cfg(test)]
 mod tests {

@@ -84,7 +84,7 @@ fn check_names(file: &ProfileFile, list: &[(Box<dyn Plugin>, i64)]) -> Result<()
         }
         let is_there = |plugin: &&PluginName| list.iter().any(|(known, _)| known.name() == plugin.name);
         if let Some(absent) = set.enabled.iter().filter(|plugin| !is_there(plugin)).find(|plugin| ABSENT.contains(&plugin.name.as_str())) {
-            tracing::warn!(plugin = absent.name, "this plugin has no effect: docs/scheduler.md says why");
+            tracing::warn!(plugin = absent.name, "this plugin has no effect without its feature gate");
         }
     }
     for (point, set, needed) in [("queueSort", &file.plugins.queue_sort, "PrioritySort"), ("bind", &file.plugins.bind, "DefaultBinder")] {

@@ -169,7 +169,10 @@ impl Storage {
         let wanted: BTreeSet<_> = self.mounted(pod).map(id).collect();
         let taken = |claim: &Claim| pods.iter().any(|other| self.mounted(other).any(|other| id(other) == id(claim)));
         if self.mounted(pod).any(|claim| claim.is_exclusive && taken(claim)) {
-            return refused("node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode", true);
+            return refused(
+                "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod",
+                true,
+            );
         }
         let here: BTreeSet<_> = on(pods, name(node)).flat_map(|other| self.mounted(other).map(id).collect::<Vec<_>>()).collect();
         let all = here.union(&wanted).count();

@@ -31,16 +31,13 @@ impl Answer {
         field(self.0.as_object()?, name)
     }
 
-    /// The names of the nodes that are left, told as names or as whole objects.
-    pub fn nodes(&self) -> Result<Vec<String>, String> {
+    /// The names of the nodes that are left, told as names or as whole objects. Go writes null for a list of none.
+    pub fn nodes(&self) -> Vec<String> {
         if let Some(list) = self.field("nodeNames").and_then(Value::as_array) {
-            return Ok(names(list));
+            return names(list);
         }
-        let items = self.field("nodes").and_then(Value::as_object).map(|nodes| field(nodes, "items").and_then(Value::as_array));
-        match items {
-            Some(items) => Ok(items.into_iter().flatten().filter_map(|node| Some(node["metadata"]["name"].as_str()?.to_owned())).collect()),
-            None => Err("its answer has neither Nodes nor NodeNames".into()),
-        }
+        let items = self.field("nodes").and_then(Value::as_object).and_then(|nodes| field(nodes, "items")?.as_array());
+        items.into_iter().flatten().filter_map(|node| Some(node["metadata"]["name"].as_str()?.to_owned())).collect()
     }
 
     /// A map of names to texts.

@@ -39,9 +39,8 @@ impl Shared {
     fn decide_once(&self, profile: &Profile, queued: &QueuedPod, advice: Option<&Advice>) -> Result<String, NoFit> {
         let mut state = self.state.lock();
         let state = &mut *state;
-        // The search was made for the extenders' sake and begins there again.
-        let mut start = state.start;
-        let mut chance = Chance { start: &mut start, random: &mut rand::random::<u64> };
+        // It begins where the search for the extenders' sake began; the next one goes on behind it.
+        let mut chance = Chance { start: &mut state.start, random: &mut rand::random::<u64> };
         cycle::decide(profile, &mut state.cluster, &queued.pod, &mut chance, advice)
     }
 

@@ -57,12 +57,19 @@ async fn nodes_are_taken_away_with_a_reason() {
 }
 
 #[tokio::test]
+async fn an_answer_without_nodes_leaves_none() {
+    let (extender, _) = extender(r#"{"Nodes":null,"NodeNames":null,"FailedNodes":{"a":"no gpu"}}"#, json!({})).await;
+    let mut left = nodes();
+    extender.filter(&pod(json!({})).pod, &mut left, &mut Advice::default()).await.unwrap();
+    assert!(left.is_empty());
+}
+
+#[tokio::test]
 async fn lies_and_errors_are_told() {
     for (answer, wanted) in [
         (r#"{"NodeNames":["x"]}"#, "claims a filtered node \"x\" which is not found in the input node list"),
         (r#"{"Error":"no licence"}"#, "no licence"),
         ("sorry", "its answer is not JSON"),
-        ("{}", "neither Nodes nor NodeNames"),
     ] {
         let (extender, _) = extender(answer, json!({})).await;
         let error = extender.filter(&pod(json!({})).pod, &mut nodes(), &mut Advice::default()).await.unwrap_err();

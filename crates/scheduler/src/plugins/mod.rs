@@ -7,6 +7,7 @@ pub mod gang_scheduling;
 mod image_locality;
 mod inter_pod_affinity;
 mod node_affinity;
+mod node_declared_features;
 mod node_name;
 mod node_ports;
 mod node_resources_fit;
@@ -53,6 +54,9 @@ pub fn defaults(features: &Features) -> Vec<(Box<dyn Plugin>, i64)> {
         (Box::new(balanced_allocation::NodeResourcesBalancedAllocation::default()), 1),
         (Box::new(image_locality::ImageLocality), 1),
     ];
+    if features.has("NodeDeclaredFeatures") {
+        plugins.push((Box::new(node_declared_features::NodeDeclaredFeatures), 0));
+    }
     if features.has("GenericWorkload") && features.has("GangScheduling") {
         plugins.push((Box::new(gang_scheduling::GangScheduling), 0));
         if features.has("TopologyAwareWorkloadScheduling") {
@@ -65,7 +69,7 @@ pub fn defaults(features: &Features) -> Vec<(Box<dyn Plugin>, i64)> {
 /// Points that upstream has as plugins but that the cycle does itself: they cannot be switched off, but a configuration may name them.
 pub const BUILT_IN: &[&str] = &["PrioritySort", "DefaultBinder", "PodGroupPodsCount"];
 
-/// Upstream's plugins that are not there, or only with their feature gate. A configuration may name them.
+/// Plugins that are there only with their feature gate. A configuration may name them.
 pub const ABSENT: &[&str] = &["GangScheduling", "NodeDeclaredFeatures", "TopologyPlacementGenerator"];
 
 #[cfg(test)]

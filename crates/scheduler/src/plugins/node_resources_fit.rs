@@ -115,7 +115,9 @@ impl Plugin for NodeResourcesFit {
                     && wanted.all(|(name, wanted)| *wanted <= there.get(name))
             }
             ClusterEvent::PodLeft(_) => true,
-            ClusterEvent::NodeUpdated { old, new } => allocatable(old) != allocatable(new),
+            ClusterEvent::NodeUpdated { old, new } => {
+                old.status.as_ref().map(|status| &status.allocatable) != new.status.as_ref().map(|status| &status.allocatable)
+            }
             // A class of devices may stand for a resource that no node has.
             ClusterEvent::VolumesChanged => pod.requests.extended.iter().any(|(name, _)| name.contains('/')),
             _ => false,

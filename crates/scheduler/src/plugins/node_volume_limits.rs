@@ -21,12 +21,14 @@ const MISSING: u32 = 1;
 fn volume_of(known: &Volumes, namespace: &str, claim: &str) -> Option<(String, String)> {
     let object = known.claims.get(namespace, claim)?;
     match volume_name(object) {
-        Some(volume) => {
-            let csi = volume_spec(known.volumes.get("", volume)?).csi.as_ref()?;
-            Some((csi.driver.clone(), csi.volume_handle.clone()))
-        }
+        Some(volume) => handle_of(known, volume),
         None => Some((known.classes.get("", class_of(object)?)?.provisioner.clone(), format!("{namespace}/{claim}"))),
     }
+}
+
+fn handle_of(known: &Volumes, volume: &str) -> Option<(String, String)> {
+    let csi = volume_spec(known.volumes.get("", volume)?).csi.as_ref()?;
+    Some((csi.driver.clone(), csi.volume_handle.clone()))
 }
 
 fn volumes_of(pod: &PodInfo, known: &Volumes) -> impl Iterator<Item = (String, String)> {
@@ -47,7 +49,8 @@ impl Filter for Wanted {
                 }
             };
             let Some(limit) = here.allocatable.as_ref().and_then(|allocatable| allocatable.count) else { continue };
-            let taken = node.pods.iter().flat_map(|pod| volumes_of(pod, known)).filter(|(of, _)| of == driver);
+            let attached = known.attached_to(&node.name).filter_map(|volume| handle_of(known, volume));
+            let taken = node.pods.iter().flat_map(|pod| volumes_of(pod, known)).chain(attached).filter(|(of, _)| of == driver);
             let mut all: BTreeSet<String> = taken.map(|(_, handle)| handle).collect();
             let before = all.len();
             all.extend(wanted.iter().cloned());
@@ -139,6 +142,13 @@ mod tests {
         check(&mut cluster, "a", &["1", "2"], &["2"], None);
         check(&mut cluster, "a", &["1", "2"], &["3"], Some(FULL));
         check(&mut cluster, "a", &["1", "2"], &["late"], Some(FULL));
+        let spec = json!({"attacher": "d", "nodeName": "a", "source": {"persistentVolumeName": "3"}});
+        let attachment = added(json!({"metadata": {"name": "left"}, "spec": spec}));
+        cluster.volumes.attachment_changed(&attachment);
+        check(&mut cluster, "a", &["1"], &["2"], Some(FULL));
+        check(&mut cluster, "a", &["1"], &["3"], None);
+        cluster.volumes.attachment_changed(&Delta::Deleted(attachment.object().clone()));
+        check(&mut cluster, "a", &["1"], &["2"], None);
         check(&mut cluster, "bare", &[], &["1"], None);
         check(&mut cluster, "unknown", &["1", "2"], &["3"], None);
         let driver = json!({"metadata": {"name": "d"}, "spec": {"preventPodSchedulingIfMissing": true}});

@@ -2,6 +2,7 @@
 //! (pkg/scheduler/framework/plugins/volumebinding).
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::Quantity;
@@ -12,7 +13,7 @@ use api::volumes::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, ann
 
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreBind, PreFilter, Refusal, Rejection, VolumeWrite};
 use crate::state::affinity::NodeAffinity;
-use crate::state::volumes::Volumes;
+use crate::state::volumes::{Promise, Volumes};
 use crate::state::{Cache, NodeInfo, PodInfo};
 
 const ELSEWHERE: &str = "node(s) didn't match PersistentVolume's node affinity";
@@ -40,6 +41,8 @@ struct Waiting {
     class: Arc<StorageClass>,
     /// Where its driver has room for it, if the driver tells.
     room: Option<Vec<Selector>>,
+    /// The node that it has been given, though the API may not say so yet.
+    promised: Option<Arc<str>>,
 }
 
 /// The topologies with enough capacity for the claim; `None` where nobody counts it (hasEnoughCapacity in binder.go).
@@ -62,9 +65,11 @@ fn place(volume: &PersistentVolume) -> NodeAffinity {
 
 impl Needs {
     /// The error is why no node can do.
-    fn new(pod: &PodInfo, known: &Volumes) -> Result<Self, String> {
-        let mut needs = Self::default();
-        let all = known.volumes.list();
+    fn new(pod: &PodInfo, cluster: &Cache) -> Result<Self, String> {
+        let (mut needs, known) = (Self::default(), &cluster.volumes);
+        let (all, promises) = (known.volumes.list(), known.promises.lock());
+        let promises: Vec<&Promise> = promises.iter().filter(|promise| cluster.is_placed(&promise.pod)).collect();
+        let taken: HashSet<&str> = promises.iter().filter_map(|promise| promise.volume.as_deref()).collect();
         for (name, own) in &pod.claims {
             let Some(claim) = known.claims.get(&pod.key.namespace, name) else {
                 return Err(match own {
@@ -93,10 +98,15 @@ impl Needs {
                 }
                 (None, Some(class)) => {
                     let meant = volumes::meant_for(claim, &all).map(|volume| vec![volume]);
-                    let fitting = meant.unwrap_or_else(|| volumes::candidates(claim, &all));
+                    let mut fitting = meant.unwrap_or_else(|| volumes::candidates(claim, &all));
+                    let own = promises.iter().find(|promise| promise.claim.name == *name && promise.claim.namespace == pod.key.namespace);
+                    fitting.retain(|volume| match own {
+                        Some(own) => own.volume == volume.metadata.name,
+                        None => !taken.contains(volume.metadata.name.as_deref().unwrap_or_default()),
+                    });
                     let volumes = fitting.into_iter().map(|volume| (volume.clone(), place(volume))).collect();
-                    let room = room(claim, class, known);
-                    needs.waiting.push(Waiting { claim: claim.clone(), volumes, class: class.clone(), room });
+                    let (room, promised) = (room(claim, class, known), own.map(|own| own.node.clone()));
+                    needs.waiting.push(Waiting { claim: claim.clone(), volumes, class: class.clone(), room, promised });
                 }
                 _ => return Err("pod has unbound immediate PersistentVolumeClaims".into()),
             }
@@ -114,7 +124,7 @@ impl Needs {
             return Err(ELSEWHERE);
         }
         let (mut writes, mut taken) = (Vec::new(), Vec::new());
-        for Waiting { claim, volumes, class, room } in &self.waiting {
+        for Waiting { claim, volumes, class, room, promised } in &self.waiting {
             let selected = annotation(&claim.metadata, SELECTED_NODE);
             let free =
                 volumes.iter().find(|(volume, affinity)| selected.is_none() && here(affinity) && !taken.contains(&&volume.metadata.name));
@@ -123,7 +133,7 @@ impl Needs {
                 if volume_spec(volume).claim_ref.as_ref().is_none_or(|reference| reference.uid != claim.metadata.uid) {
                     writes.push(VolumeWrite::Volume(Box::new(claimed(volume, claim))));
                 }
-            } else if selected.is_some_and(|selected| *selected != *node.name) || !provisions(class, node) {
+            } else if selected.or(promised.as_deref()).is_some_and(|selected| *selected != *node.name) || !provisions(class, node) {
                 return Err(NO_VOLUME);
             } else if selected.is_none() && room.as_ref().is_some_and(|room| !room.iter().any(|place| place.matches(node.labels()))) {
                 return Err(NO_ROOM);
@@ -175,24 +185,51 @@ impl Plugin for VolumeBinding {
     }
 
     fn points(&self) -> Points {
-        Points::PRE_FILTER.and(Points::FILTER).and(Points::PRE_BIND)
+        Points::PRE_FILTER.and(Points::FILTER).and(Points::RESERVE).and(Points::PRE_BIND)
     }
 
     fn pre_filter<'a>(&'a self, pod: &'a PodInfo, cluster: &mut Cache) -> PreFilter<'a> {
         if pod.claims.is_empty() {
             return PreFilter::Skip;
         }
-        match Needs::new(pod, &cluster.volumes) {
+        match Needs::new(pod, cluster) {
             Err(reason) => PreFilter::Reject(Rejection::final_(reason)),
             Ok(needs) => PreFilter::Ask(Box::new(needs)),
         }
+    }
+
+    /// The next pod is placed long before anything is written for this one.
+    fn reserve(&self, pod: &PodInfo, node: &NodeInfo, cluster: &Cache) -> Result<(), Rejection> {
+        if pod.claims.is_empty() {
+            return Ok(());
+        }
+        let known = &cluster.volumes;
+        let waits = |key: &client::ObjectKey| known.claims.get(&key.namespace, &key.name).is_some_and(|claim| volume_name(claim).is_none());
+        known.promises.lock().retain(|promise| promise.pod != pod.uid && cluster.is_placed(&promise.pod) && waits(&promise.claim));
+        let writes =
+            Needs::new(pod, cluster).map_err(Rejection::final_)?.writes(node).map_err(|cause| Rejection::final_(cause.to_owned()))?;
+        let promises = writes.into_iter().filter_map(|write| {
+            let (claim, volume) = match write {
+                VolumeWrite::Claim(claim) => (claim.metadata.name?, None),
+                VolumeWrite::Volume(volume) => (volume.spec?.claim_ref?.name?, volume.metadata.name),
+                _ => return None,
+            };
+            Some(Promise {
+                pod: pod.uid.clone(),
+                claim: client::ObjectKey::new(&*pod.key.namespace, claim),
+                node: node.name.clone(),
+                volume,
+            })
+        });
+        known.promises.lock().extend(promises);
+        Ok(())
     }
 
     fn pre_bind(&self, pod: &PodInfo, node: &NodeInfo, cluster: &Cache) -> PreBind {
         if pod.claims.is_empty() {
             return PreBind::Ready;
         }
-        let needs = match Needs::new(pod, &cluster.volumes) {
+        let needs = match Needs::new(pod, cluster) {
             Ok(needs) => needs,
             Err(cause) => return PreBind::Fail(cause),
         };
@@ -204,7 +241,7 @@ impl Plugin for VolumeBinding {
     }
 
     fn waits_for(&self) -> Events {
-        Events::NODES.and(Events::VOLUMES)
+        Events::NODES.and(Events::VOLUMES).and(Events::POD_LEFT)
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, pod: &PodInfo) -> bool {
@@ -214,6 +251,8 @@ impl Plugin for VolumeBinding {
                 claim.metadata.namespace.as_ref() == Some(&pod.key.namespace) && pod.claims.iter().any(|(name, _)| is(name))
             }
             ClusterEvent::VolumesChanged | ClusterEvent::NodeAdded(_) => true,
+            // It was never bound: what it was promised is free again.
+            ClusterEvent::PodLeft(gone) => gone.node_name().is_none() && !gone.claims.is_empty(),
             ClusterEvent::NodeUpdated { old, new } => old.metadata.labels != new.metadata.labels,
             _ => false,
         }

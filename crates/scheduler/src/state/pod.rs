@@ -66,15 +66,17 @@ impl PodInfo {
                 Some(HostPort { address: p.host_ip.clone().unwrap_or_default(), protocol, port })
             })
             .collect();
+        let of_containers = spec.init_containers.iter().flatten().chain(&spec.containers).filter_map(|c| c.image.clone());
+        let of_volumes = spec.volumes.iter().flatten().filter_map(|volume| volume.image.as_ref()?.reference.clone());
         Self {
             priority: spec.priority.unwrap_or(0),
-            requests: resources::of_pod(spec),
-            scored_requests: resources::of_pod_for_scoring(spec),
+            requests: resources::of_pod(spec, pod.resizing()),
+            scored_requests: resources::of_pod_for_scoring(spec, pod.resizing()),
             ports,
             affinity: NodeAffinity::new(spec),
             between: Between::new(&key.namespace, spec),
             spread: Spread::of_pod(&key.namespace, pod.metadata.labels.as_ref(), spec),
-            images: spec.init_containers.iter().flatten().chain(&spec.containers).filter_map(|c| c.image.clone()).collect(),
+            images: of_containers.chain(of_volumes).collect(),
             claims: api::volumes::claims_among(&pod.metadata, spec.volumes.as_deref().unwrap_or_default()).collect(),
             key,
             uid,
@@ -111,7 +113,7 @@ impl PodInfo {
     /// The same pod with a newer state, where that changes nothing of what is worked out here.
     pub fn renewed(&self, pod: &Arc<KnownPod>) -> Option<Self> {
         let (old, new) = (&self.pod.metadata, &pod.metadata);
-        let same = old.labels == new.labels && old.deletion_timestamp == new.deletion_timestamp && self.pod.has_spec_of(pod);
+        let same = old.labels == new.labels && old.deletion_timestamp == new.deletion_timestamp && self.pod.has_size_of(pod);
         same.then(|| Self { pod: pod.clone(), ..self.clone() })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::Quantity;
 use api::core::v1::{Container, PodSpec};
+use client::known::Resizing;
 
 /// What a container without a request counts for when nodes are scored (pkg/scheduler/util/pod_resources.go).
 pub const DEFAULT_MILLI_CPU: i64 = 100;
@@ -83,8 +84,14 @@ impl Resources {
     }
 }
 
-fn requests(container: &Container) -> Resources {
-    container.resources.as_ref().and_then(|r| r.requests.as_ref()).map(Resources::from_map).unwrap_or_default()
+/// While its size changes a container takes the most of what it wants and has; what it can never get does not count.
+fn requests(container: &Container, resizing: Option<&Resizing>) -> Resources {
+    let mut held = resizing.iter().flat_map(|resizing| &resizing.held).filter(|(name, _)| *name == container.name).peekable();
+    let is_wanted = held.peek().is_none() || !resizing.is_some_and(|resizing| resizing.is_infeasible);
+    let wanted = container.resources.as_ref().and_then(|r| r.requests.as_ref()).filter(|_| is_wanted);
+    let mut most = wanted.map(Resources::from_map).unwrap_or_default();
+    held.for_each(|(_, amounts)| most.raise_to(&Resources::from_map(amounts)));
+    most
 }
 
 fn or_default(mut resources: Resources) -> Resources {
@@ -98,13 +105,13 @@ fn or_default(mut resources: Resources) -> Resources {
 }
 
 /// What the pod takes on its node: the larger of its running containers together and each init container with the sidecars started before it.
-pub fn of_pod(spec: &PodSpec) -> Resources {
-    total(spec, requests)
+pub fn of_pod(spec: &PodSpec, resizing: Option<&Resizing>) -> Resources {
+    total(spec, |container| requests(container, resizing))
 }
 
 /// The same with the default amounts for containers that ask for nothing; only for scoring.
-pub fn of_pod_for_scoring(spec: &PodSpec) -> Resources {
-    total(spec, |container| or_default(requests(container)))
+pub fn of_pod_for_scoring(spec: &PodSpec, resizing: Option<&Resizing>) -> Resources {
+    total(spec, |container| or_default(requests(container, resizing)))
 }
 
 fn total(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
@@ -134,6 +141,9 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
                 *mine = pod_level.get(name);
             }
         }
+        for (name, amount) in pod_level.extended.iter().filter(|(name, _)| name.starts_with("hugepages-")) {
+            *running.extended_mut(name) = *amount;
+        }
     }
     if let Some(overhead) = &spec.overhead {
         running.add(&Resources::from_map(overhead));
@@ -148,12 +158,18 @@ mod tests {
 
     fn check(spec: serde_json::Value, milli_cpu: i64, memory: i64) {
         let spec: PodSpec = serde_json::from_value(spec).unwrap();
-        let seen = of_pod(&spec);
+        let seen = of_pod(&spec, None);
         assert_eq!((seen.milli_cpu, seen.memory), (milli_cpu, memory));
     }
 
     fn container(name: &str, cpu: &str, memory: &str) -> serde_json::Value {
         json!({ "name": name, "resources": { "requests": { "cpu": cpu, "memory": memory } } })
+    }
+
+    #[test]
+    fn huge_pages_of_the_whole_pod() {
+        let spec = serde_json::json!({"resources": {"requests": {"hugepages-2Mi": "4Mi"}}, "containers": [{"name": "c"}]});
+        assert_eq!(of_pod(&serde_json::from_value(spec).unwrap(), None).get("hugepages-2Mi"), 4 << 20);
     }
 
     #[test]

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+use api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use client::{Delta, Object, ObjectKey, key_of};
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub struct Volumes {
@@ -16,6 +17,39 @@ pub struct Volumes {
     /// The drivers of each node.
     pub nodes: Known<CSINode>,
     pub capacities: Known<CSIStorageCapacity>,
+    /// What was chosen for claims that the API does not show as bound yet.
+    pub promises: Mutex<Vec<Promise>>,
+    /// By node, then by the attachment's name: the volume.
+    attached: HashMap<String, HashMap<String, String>>,
+}
+
+/// Holds for as long as its pod counts on a node.
+pub struct Promise {
+    /// The uid of the pod.
+    pub pod: String,
+    pub claim: ObjectKey,
+    pub node: Arc<str>,
+    /// `None`: one is made.
+    pub volume: Option<String>,
+}
+
+impl Volumes {
+    pub fn attachment_changed(&mut self, delta: &Delta<VolumeAttachment>) {
+        let (name, spec) = (key_of(&**delta.object()).name, &delta.object().spec);
+        let here = self.attached.entry(spec.node_name.clone()).or_default();
+        match spec.source.persistent_volume_name.as_ref().filter(|_| delta.current().is_some()) {
+            Some(volume) => here.insert(name, volume.clone()),
+            None => here.remove(&name),
+        };
+        if here.is_empty() {
+            self.attached.remove(&spec.node_name);
+        }
+    }
+
+    /// The names of volumes on a node, which stay there for some time after their pods.
+    pub fn attached_to(&self, node: &str) -> impl Iterator<Item = &String> {
+        self.attached.get(node).into_iter().flat_map(HashMap::values)
+    }
 }
 
 /// The newest state of each object.

@@ -24,8 +24,7 @@ fn volume(name: &str, node: &str, class: &str) -> Value {
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [affinity]}]}}}})
 }
 
-/// What each of the nodes `a` and `b` says to a pod with these claims.
-fn check(names: &[&str], claims: &[Value], volumes: &[Value], wanted: [&str; 2]) {
+fn cluster(claims: &[Value], volumes: &[Value]) -> Cache {
     let mut cluster = Cache::default();
     let known = &mut cluster.volumes;
     claims.iter().for_each(|claim| known.claims.changed(&Delta::Added(Arc::new(serde_json::from_value(claim.clone()).unwrap()))));
@@ -38,18 +37,30 @@ fn check(names: &[&str], claims: &[Value], volumes: &[Value], wanted: [&str; 2])
         let class = json!({"metadata": {"name": name}, "volumeBindingMode": mode, "provisioner": provisioner});
         known.classes.changed(&Delta::Added(Arc::new(serde_json::from_value(class).unwrap())));
     }
-    let mounted: Vec<Value> = names.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
-    let pod = json!({"metadata": {"name": "p", "namespace": "n", "uid": "p"}, "spec": {"containers": [], "volumes": mounted}});
-    let pod = PodInfo::new(Arc::new(serde_json::from_value(pod).unwrap()));
-    let filter = match VolumeBinding.pre_filter(&pod, &mut cluster) {
+    cluster
+}
+
+fn pod(uid: &str, claims: &[&str]) -> Arc<PodInfo> {
+    let mounted: Vec<Value> = claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
+    let pod = json!({"metadata": {"name": uid, "namespace": "n", "uid": uid}, "spec": {"containers": [], "volumes": mounted}});
+    Arc::new(PodInfo::new(Arc::new(serde_json::from_value(pod).unwrap())))
+}
+
+fn check(names: &[&str], claims: &[Value], volumes: &[Value], wanted: [&str; 2]) {
+    check_in(&mut cluster(claims, volumes), &pod("p", names), wanted);
+}
+
+/// What each of the nodes `a` and `b` says to a pod.
+fn check_in(cluster: &mut Cache, pod: &PodInfo, wanted: [&str; 2]) {
+    let filter = match VolumeBinding.pre_filter(pod, cluster) {
         PreFilter::Reject(rejection) => return assert_eq!([&*rejection.reason; 2], wanted),
         PreFilter::Ask(filter) => Some(filter),
         _ => None,
     };
     let answers =
-        ["a", "b"].map(|name| match filter.as_ref().map(|filter| filter.test(&node(name), &cluster).map_err(|r| filter.reasons(r.code))) {
+        ["a", "b"].map(|name| match filter.as_ref().map(|filter| filter.test(&node(name), cluster).map_err(|r| filter.reasons(r.code))) {
             Some(Err(reasons)) => reasons.join(","),
-            _ => match VolumeBinding.pre_bind(&pod, &node(name), &cluster) {
+            _ => match VolumeBinding.pre_bind(pod, &node(name), cluster) {
                 PreBind::Ready => "ready".into(),
                 PreBind::Fail(cause) => cause,
                 PreBind::Wait(writes) => writes.iter().map(written).collect::<Vec<_>>().join(","),
@@ -87,6 +98,20 @@ fn unbound_claims() {
     let two = [claim("c", "static", json!({}), None), claim("d", "static", json!({}), None)];
     check(&["c", "d"], &two, &[volume("v", "a", "static")], [NO_VOLUME; 2]);
     check(&["c", "d"], &two, &[volume("v", "a", "static"), volume("w", "a", "static")], ["volume v,volume w", NO_VOLUME]);
+}
+
+#[test]
+fn what_one_pod_was_promised_the_next_does_not_get() {
+    let claims = [claim("c", "static", json!({}), None), claim("d", "static", json!({}), None), claim("e", "later", json!({}), None)];
+    let mut cluster = cluster(&claims, &[volume("v", "a", "static"), volume("w", "b", "static")]);
+    let first = pod("first", &["c", "e"]);
+    assert!(VolumeBinding.reserve(&first, &node("a"), &cluster).is_ok());
+    cluster.assume(first.clone(), "a");
+    check_in(&mut cluster, &first, ["volume v,node a", NO_VOLUME]);
+    check_in(&mut cluster, &pod("second", &["d"]), [NO_VOLUME, "volume w"]);
+    check_in(&mut cluster, &pod("sharing", &["e"]), ["node a", NO_VOLUME]);
+    cluster.remove_pod("first");
+    check_in(&mut cluster, &pod("second", &["d"]), ["volume v", "volume w"]);
 }
 
 #[test]

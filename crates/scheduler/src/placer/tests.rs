@@ -1,0 +1,107 @@
+//! Whom events and failed bindings give another try.
+
+use api::features::Features;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::config::ConfigFile;
+
+fn node(pods: &str) -> Arc<Node> {
+    let node = json!({ "metadata": { "name": "a" }, "status": { "allocatable": { "cpu": "4", "memory": "8Gi", "pods": pods } } });
+    Arc::new(serde_json::from_value(node).unwrap())
+}
+
+fn placer(pods: &str) -> Placer {
+    let rules = Rules::new(ConfigFile::default().profiles(&Features::default()).unwrap(), false);
+    let mut placer = Placer::new(rules, Arc::default(), Duration::from_secs(1), Duration::from_secs(10));
+    placer.node_changed(&Delta::Added(node(pods)));
+    placer
+}
+
+fn pod(name: &str, cpu: &str, node: Option<&str>, status: Value) -> Arc<KnownPod> {
+    let spec = json!({ "nodeName": node, "containers": [{ "name": "c", "resources": { "requests": { "cpu": cpu } } }] });
+    Arc::new(serde_json::from_value(json!({ "metadata": { "name": name, "uid": name }, "spec": spec, "status": status })).unwrap())
+}
+
+/// After every backoff, but before pods are tried again without a reason.
+fn next(placer: &mut Placer) -> Option<(QueuedPod, bool)> {
+    match placer.next(clock::monotonic() + Duration::from_secs(20), |_| false) {
+        Next::Decided(queued, decision) => Some((queued, decision.is_ok())),
+        _ => None,
+    }
+}
+
+fn is_refused(placer: &mut Placer, pod: Arc<KnownPod>) -> bool {
+    placer.pod_changed(&Delta::Added(pod));
+    let decided = placer.next(clock::monotonic(), |_| false);
+    matches!(decided, Next::Decided(_, Err(_))) && next(placer).is_none()
+}
+
+fn is_placed(placer: &mut Placer) -> bool {
+    next(placer).is_some_and(|(_, is_placed)| is_placed)
+}
+
+#[test]
+fn a_pod_that_shrinks_makes_room_once_it_has() {
+    let resizing = |type_: &str, reason: &str, cpu: &str| {
+        let container = json!({ "name": "c", "allocatedResources": { "cpu": "1" }, "resources": { "requests": { "cpu": cpu } } });
+        json!({ "conditions": [{ "type": type_, "status": "True", "reason": reason }], "containerStatuses": [container] })
+    };
+    let (mut placer, large) = (placer("9"), pod("old", "3", Some("a"), json!({})));
+    placer.pod_changed(&Delta::Added(large.clone()));
+    assert!(is_refused(&mut placer, pod("new", "2", None, json!({}))));
+    let shrinking = pod("old", "1", Some("a"), resizing("PodResizeInProgress", "", "3"));
+    placer.pod_changed(&Delta::Updated { old: large, new: shrinking.clone() });
+    assert_eq!(placer.cluster.node("a").unwrap().requested.milli_cpu, 3000);
+    placer.pod_changed(&Delta::Updated { old: shrinking, new: pod("old", "1", Some("a"), json!({})) });
+    assert!(is_placed(&mut placer));
+
+    let asks = |reason| PodInfo::new(pod("old", "100", Some("a"), resizing("PodResizePending", reason, "1"))).requests.milli_cpu;
+    assert_eq!((asks("Deferred"), asks("Infeasible")), (100_000, 1000));
+}
+
+#[test]
+fn a_node_that_takes_more_pods_wakes_them() {
+    let mut placer = placer("0");
+    assert!(is_refused(&mut placer, pod("new", "1", None, json!({}))));
+    placer.node_changed(&Delta::Updated { old: node("0"), new: node("1") });
+    assert!(is_placed(&mut placer));
+}
+
+#[test]
+fn room_that_was_kept_in_vain_is_for_others() {
+    let (mut placer, guest) = (placer("9"), pod("guest", "4", None, json!({ "nominatedNodeName": "a" })));
+    placer.pod_changed(&Delta::Added(guest.clone()));
+    placer.queue.remove("guest");
+    assert!(is_refused(&mut placer, pod("new", "1", None, json!({}))));
+    placer.pod_changed(&Delta::Deleted(guest));
+    assert!(is_placed(&mut placer));
+}
+
+#[test]
+fn after_a_failed_binding_events_have_the_last_word() {
+    let waits = pod("p", "1", None, json!({}));
+    let after = |event: Option<Delta<KnownPod>>| {
+        let mut placer = placer("9");
+        placer.pod_changed(&Delta::Added(waits.clone()));
+        let (queued, _) = next(&mut placer).unwrap();
+        event.iter().for_each(|event| _ = placer.pod_changed(event));
+        placer.undo(&queued, "a", true);
+        (placer.cluster.is_placed("p"), next(&mut placer).is_some())
+    };
+    assert_eq!(after(None), (false, true));
+    assert_eq!(after(Some(Delta::Deleted(waits.clone()))), (false, false));
+    assert_eq!(after(Some(Delta::Updated { old: waits.clone(), new: pod("p", "1", Some("a"), json!({})) })), (true, false));
+}
+
+#[test]
+fn a_pod_goes_where_its_features_are_declared() {
+    let rules = json!([{ "action": "RestartAllContainers", "exitCodes": { "operator": "In", "values": [42] } }]);
+    let asks = json!({ "metadata": { "name": "p", "uid": "p" }, "spec": { "containers": [{ "name": "c", "restartPolicyRules": rules }] } });
+    let mut placer = placer("9");
+    assert!(is_refused(&mut placer, Arc::new(serde_json::from_value(asks).unwrap())));
+    let mut able = Node::clone(&node("9"));
+    able.status.as_mut().unwrap().declared_features = Some(vec![api::features::RESTARTS_ALL.into()]);
+    placer.node_changed(&Delta::Updated { old: node("9"), new: Arc::new(able) });
+    assert!(is_placed(&mut placer));
+}
