@@ -32,6 +32,17 @@ pub fn bind(source: impl AsFd, target: &Path, read_only: bool) -> io::Result<()>
     Ok(())
 }
 
+/// For file systems that have a helper of their own on the host, as NFS has.
+pub fn mount_by_program(kind: &str, source: &str, options: &str, target: &Path) -> io::Result<()> {
+    let mut command = std::process::Command::new("mount");
+    command.args(["-t", kind]).args(["-o", options].iter().filter(|_| !options.is_empty())).args(["--", source]).arg(target);
+    let done = command.stdin(std::process::Stdio::null()).output().map_err(|error| failed("run mount for", target, error))?;
+    if done.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("mount failed: {}: {}", done.status, String::from_utf8_lossy(&done.stderr).trim())))
+}
+
 /// Unmounts, lazily where it is busy. Nothing mounted there is no error.
 pub fn unmount(path: &Path) -> io::Result<()> {
     match rustix::mount::unmount(path, UnmountFlags::NOFOLLOW) {
@@ -91,9 +102,11 @@ pub fn open_beneath(root: &Path, relative: &Path) -> io::Result<std::os::fd::Own
         .map_err(|error| failed("open", &root.join(relative), error))
 }
 
-/// Makes the folder `name` in the folder that `parent` is, which came from `open_beneath`. An existing one is no error.
+/// Makes the folder `name` in the folder that `parent` is, which came from `open_beneath`. It has just this mode, whatever the umask is. An existing one is no error.
 pub fn make_dir_at(parent: impl AsFd, name: &Path, mode: u32) -> io::Result<()> {
-    match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode)) {
+    let (mode, flags) = (Mode::from_raw_mode(mode), OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC);
+    let made = rustix::fs::mkdirat(&parent, name, mode).and_then(|()| rustix::fs::openat(&parent, name, flags, Mode::empty()));
+    match made.and_then(|folder| rustix::fs::fchmod(folder, mode)) {
         Ok(()) | Err(rustix::io::Errno::EXIST) => Ok(()),
         Err(error) => Err(failed("mkdir", name, error)),
     }

@@ -42,12 +42,16 @@ pub async fn run(context: Arc<Context>, workers: Workers) {
     }
 }
 
-/// Dead containers but the newest of each name, and dead sandboxes but the newest: what nobody looks at any more.
+/// Dead containers but the newest of each name, and empty dead sandboxes but the newest: what nobody looks at any more.
 fn superfluous(pod: &RuntimePod) -> (Vec<&ContainerRecord>, Vec<&str>) {
     let mut seen = HashSet::new();
     let dead = pod.containers.iter().filter(|record| record.state == State::Exited);
     let containers: Vec<&ContainerRecord> = dead.filter(|record| !seen.insert(record.name.as_str())).collect();
-    let sandboxes = pod.sandboxes.iter().skip(1).filter(|sandbox| !sandbox.ready).map(|sandbox| sandbox.id.as_str()).collect();
+    // A sandbox takes its containers with it, and one that has done its work would run again.
+    let is_needed =
+        |id: &str| pod.containers.iter().any(|record| record.sandbox == id && !containers.iter().any(|gone| gone.id == record.id));
+    let dead = pod.sandboxes.iter().skip(1).filter(|sandbox| !sandbox.ready);
+    let sandboxes = dead.map(|sandbox| sandbox.id.as_str()).filter(|id| !is_needed(id)).collect();
     (containers, sandboxes)
 }
 

@@ -209,6 +209,7 @@ impl Fleet {
             addresses: Some(vec![address("InternalIP", Self::address(number).to_string()), address("Hostname", self.name(number))]),
             conditions: Some(status::conditions(&[], Pressure::default(), &[], &crate::pod::api_now())),
             node_info: Some(system_info),
+            declared_features: Some(vec![api::features::RESTARTS_ALL.into()]),
             ..NodeStatus::default()
         }
     }

@@ -13,7 +13,7 @@ use crate::pod::resize::Resize;
 use crate::pod::restart::{INITIAL_BACKOFF, MAX_BACKOFF};
 use crate::pod::status::{NodeView, Verdict, generate};
 use crate::pod::{Slot, annotation, api_status, api_time, container_at, container_in, is_sidecar, is_terminal_phase, slots, spec, uid};
-use crate::pod::{described, worker};
+use crate::pod::{described, rounds, worker};
 use crate::probes::Results;
 use crate::runtime::labels::container_hash;
 use crate::runtime::{ContainerRecord, RuntimePod, SandboxRecord, State};
@@ -149,7 +149,8 @@ impl Machine<'_> {
         self.events.push(("Created", format!("Created container: {name}"), field.clone()));
         self.events.push(("Started", format!("Started container {name}"), field));
         let id = format!("{}-{name}-{restart_count}", uid(self.pod));
-        let record = ContainerRecord { restart_count, started_ns: self.nanos(), created_ns: self.nanos(), ..record(&container, id) };
+        let mut record = ContainerRecord { restart_count, started_ns: self.nanos(), created_ns: self.nanos(), ..record(&container, id) };
+        rounds::mark(&mut record.annotations, rounds::current(self.pod, &self.runtime));
         self.runtime.containers.insert(0, record);
         true
     }
@@ -242,6 +243,7 @@ fn record(container: &Container, id: String) -> ContainerRecord {
     ContainerRecord {
         id,
         name: container.name.clone(),
+        sandbox: String::new(),
         state: State::Running,
         image_ref: image.clone(),
         image,

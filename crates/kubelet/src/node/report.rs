@@ -126,6 +126,7 @@ impl Reporter {
             runtime_handlers: Some(runtime.runtime_handlers.into_iter().map(handler).collect::<Vec<_>>())
                 .filter(|handlers| !handlers.is_empty()),
             volumes_in_use: Some(self.context.csi.in_use()).filter(|volumes| !volumes.is_empty()),
+            declared_features: Some(vec![api::features::RESTARTS_ALL.into()]),
             ..NodeStatus::default()
         };
         (out, problems.is_empty())

@@ -126,8 +126,10 @@ fn volume_mounts(
         } else {
             let target = paths::subpaths(context.root_dir, uid(pod)).join(&mount.name).join(&container.name).join(index.to_string());
             let what = format!("failed to prepare subPath for volumeMount {:?} of container {:?}", mount.name, container.name);
-            let (volume, read_only) = (volume.path.clone(), volume.read_only);
-            jobs.push(FileJob::SubPath { volume, relative, target: target.clone(), read_only, what });
+            if volume.path.as_os_str().is_empty() {
+                return Err(format!("{what}: a volume of type image is mounted as a whole"));
+            }
+            jobs.push(FileJob::SubPath { volume: volume.path.clone(), relative, target: target.clone(), what });
             target
         };
         let container_path = if mount.mount_path.starts_with('/') { mount.mount_path.clone() } else { format!("/{}", mount.mount_path) };

@@ -26,7 +26,6 @@ pub enum FileJob {
         volume: PathBuf,
         relative: String,
         target: PathBuf,
-        read_only: bool,
         what: String,
     },
 }
@@ -39,8 +38,8 @@ impl FileJob {
                 let node = std::fs::read_to_string("/etc/hosts").map_err(|error| format!("open /etc/hosts: {error}"))?;
                 write(&path, hosts_of_node(&node, &aliases).as_bytes(), 0o644)
             }
-            Self::SubPath { volume, relative, target, read_only, what } => {
-                subpath::prepare(&volume, &relative, &target, read_only).map(drop).map_err(|cause| format!("{what}: {cause}"))
+            Self::SubPath { volume, relative, target, what } => {
+                subpath::prepare(&volume, &relative, &target).map(drop).map_err(|cause| format!("{what}: {cause}"))
             }
         }
     }

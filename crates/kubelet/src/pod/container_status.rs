@@ -10,7 +10,7 @@ use base::Order;
 
 use super::resize::Resize;
 use super::resources::in_use;
-use super::{Slot, api_status, ephemeral_containers, from_nanos, init_containers, is_sidecar, regular_containers, restart};
+use super::{Slot, api_status, ephemeral_containers, from_nanos, init_containers, is_sidecar, regular_containers, restart, rounds};
 use crate::probes::Results;
 use crate::runtime::{ContainerRecord, RuntimePod, State};
 
@@ -75,7 +75,7 @@ impl Input<'_> {
             Some(record) => self.of_record(container, record),
             None => self.without_record(container, old, waiting),
         };
-        if let Some((reason, message)) = self.reason_for(container, record) {
+        if let Some((reason, message)) = self.reason_for(container, record, slot) {
             let ended = status.state.take().filter(|state| state.terminated.is_some());
             if ended.is_some() {
                 status.last_state = ended;
@@ -91,10 +91,18 @@ impl Input<'_> {
         status
     }
 
+    pub fn is_of_earlier_round(&self, record: &ContainerRecord) -> bool {
+        !self.terminal && self.pod.metadata.deletion_timestamp.is_none() && rounds::of(record) < rounds::current(self.pod, self.runtime)
+    }
+
     /// The reason a failed or delayed start left, while it still explains the state.
-    fn reason_for(&self, container: &Container, record: Option<&ContainerRecord>) -> Option<(&str, &str)> {
+    fn reason_for(&self, container: &Container, record: Option<&ContainerRecord>, slot: Slot) -> Option<(&str, &str)> {
         if self.terminal || record.is_some_and(ContainerRecord::is_running) {
             return None;
+        }
+        if !matches!(slot, Slot::Ephemeral(_)) && record.is_some_and(|record| self.is_of_earlier_round(record)) {
+            let cause = self.reasons.get(&container.name).map_or("", |(_, message)| message);
+            return Some((rounds::WAITING, cause));
         }
         if !restart::should_start(self.pod, container, record) {
             return None;

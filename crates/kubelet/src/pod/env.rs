@@ -10,6 +10,7 @@ use super::downward::{Addresses, Allocatable, field, resource};
 use super::expand::expand;
 use super::{namespace, spec};
 use crate::objects::{ObjectError, Objects};
+use crate::volumes::Mounted;
 
 /// What of the node and its pod the environment may name.
 pub struct EnvContext<'a> {
@@ -17,6 +18,7 @@ pub struct EnvContext<'a> {
     pub services: &'a [Arc<Service>],
     pub addresses: &'a Addresses,
     pub allocatable: &'a Allocatable,
+    pub mounted: &'a Mounted,
 }
 
 /// Variables in order of definition, a later one of the same name replacing the earlier.
@@ -155,8 +157,9 @@ impl Maker<'_> {
                 value => Ok(value),
             };
         }
-        if source.file_key_ref.is_some() {
-            return Err("environment variables from files (fileKeyRef) are not supported by this kubelet".into());
+        if let Some(reference) = source.file_key_ref.clone() {
+            let volume = self.context.mounted.get(&reference.volume_name).map(|volume| volume.path.clone());
+            return crate::beside(move || super::env_file::value(volume.as_deref(), &reference)).await;
         }
         Ok(Some(String::new()))
     }

@@ -2,7 +2,7 @@
 
 use api::core::v1::{ContainerStatus, Pod};
 
-use super::{init_containers, is_sidecar, regular_containers, spec};
+use super::{init_containers, is_sidecar, regular_containers, restart, rounds};
 
 #[derive(Default)]
 struct Count {
@@ -11,12 +11,13 @@ struct Count {
     waiting: usize,
     stopped: usize,
     succeeded: usize,
+    /// Of the stopped ones.
+    restarting: usize,
 }
 
 /// `terminal`: the pod is terminating and nothing of it runs.
 pub fn phase(pod: &Pod, init: &[ContainerStatus], regular: &[ContainerStatus], terminal: bool) -> &'static str {
-    let policy = spec(pod).restart_policy.as_deref().unwrap_or("Always");
-    let (pending_init, failed_init) = count_init(pod, init);
+    let (pending_init, failed_init) = count_init(pod, init, terminal);
     let mut count = Count::default();
     let pending_sidecars = count_sidecars(pod, init, &mut count);
     for container in regular_containers(pod) {
@@ -25,13 +26,18 @@ pub fn phase(pod: &Pod, init: &[ContainerStatus], regular: &[ContainerStatus], t
             Some(Observed::Terminated(code)) => {
                 count.stopped += 1;
                 count.succeeded += usize::from(code == 0);
+                count.restarting += usize::from(restart::restarts_after(pod, container, code));
             }
-            Some(Observed::Waiting { last: Some(_) }) => count.stopped += 1,
+            Some(Observed::Waiting { last: Some(code) }) => {
+                count.stopped += 1;
+                // It waits to be started again, or was lost and is taken to have failed.
+                count.restarting += usize::from(code == 0 || restart::restarts_after(pod, container, code));
+            }
             Some(Observed::Waiting { last: None }) => count.waiting += 1,
             None => count.unknown += 1,
         }
     }
-    if failed_init && (policy == "Never" || terminal) {
+    if failed_init {
         return "Failed";
     }
     let initialized = regular.iter().any(|status| status.container_id.is_some());
@@ -42,14 +48,10 @@ pub fn phase(pod: &Pod, init: &[ContainerStatus], regular: &[ContainerStatus], t
         return "Running";
     }
     if count.running == 0 && count.stopped > 0 && count.unknown == 0 {
-        let succeeded = count.stopped == count.succeeded;
-        return match (terminal, policy) {
-            (true, _) if succeeded => "Succeeded",
-            (true, _) => "Failed",
-            (false, "Always") => "Running",
-            (false, _) if succeeded => "Succeeded",
-            (false, "Never") => "Failed",
-            _ => "Running",
+        return match () {
+            () if !terminal && count.restarting > 0 => "Running",
+            () if count.stopped == count.succeeded => "Succeeded",
+            () => "Failed",
         };
     }
     "Pending"
@@ -71,16 +73,17 @@ fn find(statuses: &[ContainerStatus], name: &str) -> Option<Observed> {
         return Some(Observed::Terminated(terminated.exit_code));
     }
     let last = status.last_state.as_ref().and_then(|last| last.terminated.as_ref()).map(|last| last.exit_code);
-    state.waiting.as_ref().map(|_| Observed::Waiting { last })
+    state.waiting.as_ref().map(|waiting| Observed::Waiting { last: last.filter(|_| waiting.reason.as_deref() != Some(rounds::WAITING)) })
 }
 
-/// Whether an init container is still to end, and whether one failed.
-fn count_init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
+/// Whether an init container is still to end, and whether one failed for good.
+fn count_init(pod: &Pod, statuses: &[ContainerStatus], terminal: bool) -> (bool, bool) {
     let (mut pending, mut failed) = (false, false);
     for container in init_containers(pod).iter().filter(|container| !is_sidecar(container)) {
         match find(statuses, &container.name) {
-            Some(Observed::Terminated(code)) => failed |= code != 0,
-            Some(Observed::Waiting { last: Some(code) }) => failed |= code != 0,
+            Some(Observed::Terminated(code) | Observed::Waiting { last: Some(code) }) => {
+                failed |= code != 0 && (terminal || !restart::restarts_after(pod, container, code));
+            }
             Some(Observed::Running { .. } | Observed::Waiting { last: None }) | None => pending = true,
         }
     }
@@ -132,6 +135,18 @@ mod tests {
             full.collect()
         };
         assert_eq!(phase(&pod, &statuses(&init), &statuses(&regular), terminal), expected, "{policy} {init} {regular}");
+    }
+
+    #[test]
+    fn a_container_may_restart_where_the_pod_does_not() {
+        let rules = serde_json::json!([{"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}}]);
+        let spec = serde_json::json!({"restartPolicy": "Never", "containers": [{"name": "a", "restartPolicy": "Never", "restartPolicyRules": rules}]});
+        let pod: Pod = serde_json::from_value(serde_json::json!({"spec": spec})).unwrap();
+        let after = |code: i32| {
+            let status = serde_json::json!({"name": "a", "state": {"terminated": {"exitCode": code}}});
+            phase(&pod, &[], &[serde_json::from_value(status).unwrap()], false)
+        };
+        assert_eq!([42, 1, 0].map(after), ["Running", "Failed", "Succeeded"]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use api::core::v1::{Container, Pod, Probe};
 
 use super::resize::{Change, Sizes, change};
-use super::{Slot, ephemeral_containers, init_containers, is_sidecar, regular_containers, restart, spec};
+use super::{Slot, ephemeral_containers, init_containers, is_sidecar, regular_containers, restart, rounds, spec};
 use crate::probes::Results;
 use crate::runtime::labels::is_made_from;
 use crate::runtime::{ContainerRecord, RuntimePod, State};
@@ -18,6 +18,7 @@ pub enum KillReason {
     StartupProbe,
     Unknown,
     PodDone,
+    NewRound,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +56,30 @@ pub struct Known<'a> {
 
 /// Decides on one pod that is not terminating.
 pub fn plan(pod: &Pod, runtime: &RuntimePod, known: Known<'_>) -> Plan {
+    let round = rounds::current(pod, runtime);
+    if round == 0 {
+        return plan_round(pod, runtime, known);
+    }
+    let earlier = runtime.containers.iter().filter(|record| rounds::of(record) < round && record.is_running());
+    let kill = earlier.map(|record| Kill {
+        id: record.id.clone(),
+        name: record.name.clone(),
+        message: format!("Container {} is stopped as all containers are restarted", record.name),
+        reason: KillReason::NewRound,
+        grace_seconds: Some(0),
+    });
+    let kill: Vec<Kill> = kill.collect();
+    if !kill.is_empty() {
+        return Plan { kill, ..Plan::default() };
+    }
+    // Ephemeral containers run once.
+    let ephemeral = ephemeral_containers(pod);
+    let mut own = runtime.clone();
+    own.containers.retain(|record| rounds::of(record) == round || ephemeral.iter().any(|container| container.name == record.name));
+    plan_round(pod, &own, known)
+}
+
+fn plan_round(pod: &Pod, runtime: &RuntimePod, known: Known<'_>) -> Plan {
     let mut plan = Plan::default();
     match sandbox_verdict(pod, runtime) {
         Ok(id) => plan.sandbox_id = Some(id),
@@ -88,7 +113,7 @@ fn sandbox_verdict(pod: &Pod, runtime: &RuntimePod) -> Result<String, u32> {
 
 fn plan_new_sandbox(pod: &Pod, runtime: &RuntimePod, attempt: u32) -> Plan {
     let mut plan = Plan { kill_pod: true, create_sandbox: Some(attempt), ..Plan::default() };
-    let never = spec(pod).restart_policy.as_deref() == Some("Never");
+    let never = regular_containers(pod).iter().all(|one| restart::policy(pod, one) == "Never" && one.restart_policy_rules.is_none());
     let ran = !runtime.containers.is_empty();
     if never && attempt != 0 && ran {
         // What ran may not run again, so a sandbox would stay empty.
@@ -118,9 +143,14 @@ fn plan_new_sandbox(pod: &Pod, runtime: &RuntimePod, attempt: u32) -> Plan {
 
 /// Plans init containers and sidecars; true when the regular ones may run.
 fn plan_init(pod: &Pod, runtime: &RuntimePod, known: Known<'_>, plan: &mut Plan) -> bool {
-    let initialized = regular_containers(pod).iter().any(|container| runtime.container(&container.name).is_some());
+    // What was prepared in an earlier sandbox, as before a reboot, has gone with it.
+    let sandbox = plan.sandbox_id.clone().unwrap_or_default();
+    let here = |container: &Container| {
+        runtime.container(&container.name).filter(|record| record.sandbox.is_empty() || record.sandbox == sandbox || record.is_running())
+    };
+    let initialized = regular_containers(pod).iter().any(|container| here(container).is_some());
     for (index, container) in init_containers(pod).iter().enumerate() {
-        let record = runtime.container(&container.name);
+        let record = here(container);
         let go_on = if is_sidecar(container) {
             plan_sidecar(pod, index, container, record, known, plan)
         } else {

@@ -21,14 +21,19 @@ pub fn policy<'a>(pod: &'a Pod, container: &'a Container) -> &'a str {
     container.restart_policy.as_deref().or(spec(pod).restart_policy.as_deref()).unwrap_or("Always")
 }
 
+/// What the first rule says that is about an exit with `code`.
+pub fn action(container: &Container, code: i32) -> Option<&str> {
+    let mut rules = container.restart_policy_rules.iter().flatten();
+    let is_meant = |codes: &api::core::v1::ContainerRestartRuleOnExitCodes| {
+        codes.values.iter().flatten().any(|one| *one == code) == (codes.operator == "In")
+    };
+    rules.find(|rule| rule.exit_codes.as_ref().is_some_and(is_meant)).map(|rule| rule.action.as_str())
+}
+
 /// Whether an exit with `code` is followed by a restart.
 pub fn restarts_after(pod: &Pod, container: &Container, code: i32) -> bool {
-    for rule in container.restart_policy_rules.as_deref().unwrap_or_default() {
-        let Some(codes) = &rule.exit_codes else { continue };
-        let listed = codes.values.as_deref().unwrap_or_default().contains(&code);
-        if listed == (codes.operator == "In") && rule.action == "Restart" {
-            return true;
-        }
+    if action(container, code).is_some() {
+        return true;
     }
     match policy(pod, container) {
         "Never" => false,

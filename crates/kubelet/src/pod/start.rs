@@ -14,7 +14,7 @@ use super::env::{self, EnvContext};
 use super::features::Features;
 use super::images::{Failure, Present};
 use super::sandbox_config::{self, SandboxContext};
-use super::{Slot, described, hooks, kill, name, namespace, resolver, security, spec, uid, user_namespace};
+use super::{Slot, described, hooks, kill, name, namespace, resolver, rounds, security, spec, uid, user_namespace};
 use crate::beside;
 use crate::context::Context;
 use crate::runtime::{RuntimePod, owner};
@@ -101,8 +101,17 @@ async fn try_container(
     place: &Place<'_>,
 ) -> Result<(), Failure> {
     let image = context.images.ensure(context, pod, container, field, place.sandbox_config).await?;
-    let config =
+    let mut config =
         configure(context, pod, container, slot, place, image).await.map_err(|cause| Failure::new("CreateContainerConfigError", cause))?;
+    rounds::mark(&mut config.annotations, rounds::current(pod, place.runtime));
+    // The container's own mounts are the first.
+    for (wanted, mount) in container.volume_mounts.iter().flatten().zip(&mut config.mounts) {
+        let volume = spec(pod).volumes.iter().flatten().find(|volume| volume.name == wanted.name);
+        let Some(source) = volume.and_then(|volume| volume.image.as_ref()) else { continue };
+        let like = Container { image: source.reference.clone(), image_pull_policy: source.pull_policy.clone(), ..Container::default() };
+        let image = context.images.ensure(context, pod, &like, field, place.sandbox_config).await?.id;
+        mount.image = Some(pb::ImageSpec { image, user_specified_image: like.image.unwrap_or_default(), ..Default::default() });
+    }
     let log_path = Path::new(&place.sandbox_config.log_directory).join(&config.log_path);
     let id = context
         .cri
@@ -159,8 +168,13 @@ async fn configure(
         return Err("services have not yet been read at least once, cannot construct envvars".into());
     }
     let services = context.services.list();
-    let env_context =
-        EnvContext { objects: &context.objects, services: &services, addresses: &addresses, allocatable: &machine.allocatable };
+    let env_context = EnvContext {
+        objects: &context.objects,
+        services: &services,
+        addresses: &addresses,
+        allocatable: &machine.allocatable,
+        mounted: place.mounted,
+    };
     let env = env::make(pod, container, &env_context).await?;
     let (seccomp_root, seccomp_default) = profiles(context);
     let namespaces = place.sandbox_config.linux.as_ref().and_then(|linux| linux.security_context.as_ref()?.namespace_options.as_ref());

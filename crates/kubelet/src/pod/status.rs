@@ -5,11 +5,20 @@ use api::core::v1::{ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodStatus
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::container_status::Input;
-use super::{api_status, init_containers, is_sidecar, is_terminal_phase, phase, resources, spec};
+use super::{api_status, init_containers, is_sidecar, is_static, is_terminal_phase, phase, resources, rounds, spec};
 
 /// Condition types that the kubelet owns; all others are kept as they are.
-pub const OWNED: [&str; 7] =
-    ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", "PodResizePending", "PodResizeInProgress"];
+pub const OWNED: [&str; 8] = [
+    "PodReadyToStartContainers",
+    "Initialized",
+    "Ready",
+    "ContainersReady",
+    "PodScheduled",
+    "PodResizePending",
+    "PodResizeInProgress",
+    RESTARTING,
+];
+const RESTARTING: &str = "AllContainersRestarting";
 
 /// A condition that several writers share: the pod is taken away, whatever it did itself.
 const DISRUPTION: &str = "DisruptionTarget";
@@ -60,7 +69,13 @@ pub fn generate(input: &Input<'_>, verdict: Option<&Verdict>, node: &NodeView<'_
     let init = input.init();
     let regular = input.regular();
     let ephemeral = input.ephemeral();
-    let mut phase = phase::phase(pod, &init, &regular, input.terminal).to_owned();
+    let mut phase = match phase::phase(pod, &init, &regular, input.terminal) {
+        // Who waits for its end, as a Job does, would wait for ever. A static pod comes again.
+        "Pending" | "Running" if input.terminal && !is_static(pod) => "Failed",
+        "Pending" if old.phase.as_deref() == Some("Running") && rounds::current(pod, input.runtime) > 0 => "Running",
+        phase => phase,
+    }
+    .to_owned();
     let (mut reason, mut message) = (None, None);
     if let Some(verdict) = verdict {
         phase = "Failed".to_owned();
@@ -133,7 +148,12 @@ fn conditions(input: &Input<'_>, status: &PodStatus, verdict: Option<&Verdict>, 
     ];
     let disruption = verdict.and_then(|verdict| verdict.disruption.clone());
     let disruption = disruption.map(|message| Fact(DISRUPTION, true, Some(BY_KUBELET), Some(message)));
-    let mut out: Vec<PodCondition> = facts.into_iter().chain(disruption).map(|fact| condition(pod, old, fact, now)).collect();
+    let restarting = (rounds::current(pod, input.runtime) > 0).then(|| {
+        let holds = input.runtime.containers.iter().all(|record| input.is_of_earlier_round(record));
+        Fact(RESTARTING, holds, holds.then_some("ContainerExited"), None)
+    });
+    let mut out: Vec<PodCondition> =
+        facts.into_iter().chain(restarting).chain(disruption).map(|fact| condition(pod, old, fact, now)).collect();
     let resizing = [("PodResizePending", &input.resize.pending), ("PodResizeInProgress", &input.resize.progress)];
     for (type_, cause) in resizing.into_iter().filter_map(|(type_, cause)| Some((type_, cause.as_ref()?))) {
         let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::{Container, Pod, Probe};
+use api::core::v1::{Container, ExecAction, Pod, Probe};
 use client::EventType;
 
 use super::{Kind, http};
@@ -31,7 +31,7 @@ pub enum Outcome {
     Success,
     /// The container answered that it is not well, or did not answer.
     Failure(String),
-    /// The probe itself could not be made; counts as a failure, with an event of its own.
+    /// The probe itself could not be made, which says nothing about the container.
     Errored(String),
 }
 
@@ -81,6 +81,9 @@ pub async fn run(job: Job) {
         }
         let outcome = attempt_thrice(&job).await;
         report(&job, &outcome);
+        if matches!(outcome, Outcome::Errored(_)) {
+            continue;
+        }
         let Some(verdict) = counter.count(outcome == Outcome::Success, &job.probe) else { continue };
         job.shared.set_probe(|results| {
             let map = match job.kind {
@@ -119,7 +122,7 @@ async fn attempt(job: &Job) -> Outcome {
     let timeout = seconds(job.probe.timeout_seconds, 1);
     let ports = job.container.ports.as_deref().unwrap_or_default();
     if let Some(exec) = &job.probe.exec {
-        return exec_probe(job, exec.command.clone().unwrap_or_default(), timeout).await;
+        return exec_probe(job, command(&job.container, exec), timeout).await;
     }
     if let Some(get) = &job.probe.http_get {
         let port = match resolve_port(&get.port, ports) {
@@ -154,11 +157,21 @@ async fn attempt(job: &Job) -> Outcome {
     Outcome::Errored(format!("missing probe handler for {}:{}", crate::pod::described(&job.pod), job.container.name))
 }
 
+/// `$(NAME)` stands for variables whose values are written in the spec.
+fn command(container: &Container, exec: &ExecAction) -> Vec<String> {
+    let variables = || container.env.iter().flatten().rev();
+    let value =
+        |name: &str| variables().find(|variable| variable.name == name).map(|variable| variable.value.as_deref().unwrap_or_default());
+    exec.command.iter().flatten().map(|word| crate::pod::expand::expand(word, value)).collect()
+}
+
 async fn exec_probe(job: &Job, command: Vec<String>, timeout: Duration) -> Outcome {
     match job.context.cri.exec_sync(&job.container_id, command, timeout).await {
         Ok(answer) if answer.exit_code == 0 => Outcome::Success,
         Ok(answer) => Outcome::Failure(String::from_utf8_lossy(&[answer.stdout, answer.stderr].concat()).into_owned()),
         Err(error) if error.code() == Some(tonic::Code::DeadlineExceeded) => Outcome::Failure(format!("command timed out: {error}")),
+        // The runtime has answered: the command cannot be started.
+        Err(error) if error.code() == Some(tonic::Code::Unknown) => Outcome::Failure(error.to_string()),
         Err(error) => Outcome::Errored(error.to_string()),
     }
 }

@@ -40,5 +40,8 @@ async fn inspect_container(cri: &Cri, container: pb::Container, known: &RuntimeP
             return Ok(Some(record.clone()));
         }
     }
-    Ok(cri.container_status(&container.id).await?.map(ContainerRecord::from_status))
+    Ok(cri
+        .container_status(&container.id)
+        .await?
+        .map(|status| ContainerRecord { sandbox: container.pod_sandbox_id, ..ContainerRecord::from_status(status) }))
 }

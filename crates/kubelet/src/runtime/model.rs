@@ -30,6 +30,8 @@ impl From<pb::ContainerState> for State {
 pub struct ContainerRecord {
     pub id: String,
     pub name: String,
+    /// The id of its sandbox; empty where nobody has told.
+    pub sandbox: String,
     pub state: State,
     pub image: String,
     pub image_ref: String,
@@ -61,6 +63,7 @@ impl ContainerRecord {
                 .and_then(|text| text.parse().ok())
                 .unwrap_or_else(|| i32::try_from(attempt).unwrap_or(i32::MAX)),
             id: status.id,
+            sandbox: String::new(),
             image: status.image.map(|image| image.image).unwrap_or_default(),
             image_ref: status.image_ref,
             created_ns: status.created_at,

@@ -59,7 +59,12 @@ fn source(claim: &PersistentVolumeClaim, volume: &PersistentVolume, read_only: b
     if let Some(source) = &spec.local {
         return Ok(Job::Local { path: PathBuf::from(&source.path), read_only });
     }
-    Err(format!("no volume plugin matched: this kubelet mounts persistent volumes of type csi, hostPath and local, PV {name} has none"))
+    if let Some(source) = &spec.nfs {
+        return Ok(Job::Nfs(super::nfs::Export::new(source, spec.mount_options.as_deref().unwrap_or_default(), read_only)));
+    }
+    Err(format!(
+        "no volume plugin matched: this kubelet mounts persistent volumes of type csi, hostPath, local and nfs, PV {name} has none"
+    ))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod claim;
 pub mod empty_dir;
 pub mod host_path;
+mod nfs;
 pub mod owner;
 pub mod payload;
 pub mod projected;
@@ -74,6 +75,9 @@ enum Job {
         path: PathBuf,
         read_only: bool,
     },
+    Nfs(nfs::Export),
+    /// The runtime brings it, when a container is made.
+    Image,
     /// A driver's volume.
     Csi(Box<csi::Source>),
     /// The same, now that the driver has brought it.
@@ -85,45 +89,41 @@ enum Job {
     },
 }
 
-/// Sets up every volume of the pod; called again, it brings changed contents to those that are up.
-pub async fn set_up(context: &Context, pod: &Pod) -> Result<Mounted, VolumeError> {
-    let mut out = HashMap::new();
-    let volumes = spec(pod).volumes.as_deref().unwrap_or_default();
-    let jobs = futures::future::try_join_all(volumes.iter().map(|volume| async move {
+/// Sets up every volume that the pod's containers use; called again, it brings changed contents to those that are up. One that fails stays as it was `before`.
+pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted, Vec<VolumeError>) {
+    let volumes = spec(pod).volumes.iter().flatten().filter(|volume| is_used(pod, &volume.name));
+    let jobs = futures::future::join_all(volumes.map(|volume| async move {
         let start = base::clock::monotonic();
         let job = match plan(context, pod, volume).await {
             Ok(Job::Csi(source)) => csi::mount(context, pod, *source).await.map(Job::Published),
             job => job,
         };
         let timer = Timer { plugin: plugin(context, pod, volume), meters: context.cri.meters.clone(), took: start.elapsed() };
-        match job {
-            Ok(job) => Ok((volume.name.clone(), job, timer)),
-            Err(cause) => {
-                timer.end(false);
-                Err(VolumeError { volume: volume.name.clone(), cause })
-            }
-        }
+        (volume.name.clone(), job, timer)
     }))
-    .await?;
+    .await;
     if jobs.is_empty() {
-        return Ok(Mounted::default());
+        return Default::default();
     }
-    let (root, pod_uid) = (context.settings.root_dir.clone(), uid(pod).to_owned());
+    let (root, pod_uid, mut out) = (context.settings.root_dir.clone(), uid(pod).to_owned(), HashMap::clone(&before.0));
     let fs_group = spec(pod).security_context.as_ref().and_then(|context| context.fs_group);
     let on_mismatch =
         spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref()) == Some("OnRootMismatch");
-    let done = tokio::task::spawn_blocking(move || {
+    crate::beside(move || {
+        let mut errors = Vec::new();
         for (name, job, mut timer) in jobs {
             let start = base::clock::monotonic();
-            let mounted = run(&root, &pod_uid, &name, job, fs_group, on_mismatch);
+            let mounted = job.and_then(|job| run(&root, &pod_uid, &name, job, fs_group, on_mismatch));
             timer.took += start.elapsed();
             timer.end(mounted.is_ok());
-            out.insert(name.clone(), mounted.map_err(|cause| VolumeError { volume: name, cause })?);
+            match mounted {
+                Ok(mounted) => _ = out.insert(name, mounted),
+                Err(cause) => errors.push(VolumeError { volume: name, cause }),
+            }
         }
-        Ok(out)
-    });
-    let done = done.await.map_err(|error| VolumeError { volume: String::new(), cause: error.to_string() })?;
-    Ok(Mounted(Arc::new(done?)))
+        (Mounted(Arc::new(out)), errors)
+    })
+    .await
 }
 
 /// How long a volume takes to come up.
@@ -149,6 +149,8 @@ pub fn plugin(context: &Context, pod: &Pod, volume: &Volume) -> &'static str {
         Volume { secret: Some(_), .. } => "kubernetes.io/secret",
         Volume { downward_api: Some(_), .. } => "kubernetes.io/downward-api",
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
+        Volume { image: Some(_), .. } => "kubernetes.io/image",
+        _ if volume.nfs.is_some() || paths::volume(&context.settings.root_dir, uid(pod), nfs::PLUGIN, &volume.name).exists() => nfs::PLUGIN,
         _ if is_claimed && !paths::volume(&context.settings.root_dir, uid(pod), csi::PLUGIN, &volume.name).exists() => {
             "kubernetes.io/local-volume"
         }
@@ -161,6 +163,15 @@ fn uses(pod: &Pod, volume: &str) -> (bool, bool) {
     let containers = || crate::pod::init_containers(pod).iter().chain(crate::pod::regular_containers(pod));
     let as_device = containers().flat_map(|container| container.volume_devices.iter().flatten()).any(|device| device.name == volume);
     (as_device, containers().flat_map(|container| container.volume_mounts.iter().flatten()).any(|mount| mount.name == volume))
+}
+
+/// Charts often leave a volume in whose mount is switched off, and whose Secret is not there.
+fn is_used(pod: &Pod, volume: &str) -> bool {
+    let ephemeral = crate::pod::ephemeral_containers(pod);
+    crate::pod::init_containers(pod).iter().chain(crate::pod::regular_containers(pod)).chain(&ephemeral).any(|container| {
+        container.volume_mounts.iter().flatten().any(|mount| mount.name == volume)
+            || container.volume_devices.iter().flatten().any(|device| device.name == volume)
+    })
 }
 
 async fn plan(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, String> {
@@ -190,6 +201,12 @@ async fn source(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, St
     if volume.ephemeral.is_some() {
         let name = format!("{}-{}", pod.metadata.name.as_deref().unwrap_or_default(), volume.name);
         return claim::plan(context, pod, &name, false, true).await;
+    }
+    if let Some(source) = &volume.nfs {
+        return Ok(Job::Nfs(nfs::Export::new(source, &[], false)));
+    }
+    if volume.image.is_some() {
+        return Ok(Job::Image);
     }
     if let Some(source) = &volume.csi {
         return Ok(Job::Csi(Box::new(csi::Source::of_pod(pod, &volume.name, source))));
@@ -245,11 +262,17 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
             }
             Ok(MountedVolume { path: volume.path, read_only: volume.read_only, relabel: !volume.is_labelled })
         }
+        Job::Nfs(export) => {
+            let path = paths::volume(root, pod_uid, nfs::PLUGIN, name);
+            export.mount(&path).map_err(|error| error.to_string())?;
+            Ok(MountedVolume { path, read_only: export.read_only, relabel: false })
+        }
+        Job::Image => Ok(MountedVolume { path: PathBuf::new(), read_only: true, relabel: false }),
         Job::Csi(_) => Err("its driver was not asked for it".into()),
         Job::Files { plugin, memory, payload } => {
             let path = paths::volume(root, pod_uid, plugin, name);
             empty_dir::set_up(&path, memory, None).map_err(|error| error.to_string())?;
-            atomic::write(&path, &payload, owner::group_id(fs_group)).map_err(|error| error.to_string())?;
+            atomic::write(&path, &payload::plain(payload), owner::group_id(fs_group)).map_err(|error| error.to_string())?;
             Ok(MountedVolume { path, read_only: true, relabel: true })
         }
     }
@@ -259,6 +282,7 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
 pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
     csi::tear_down(context, pod_uid).await?;
     let folder = paths::pod(&context.settings.root_dir, pod_uid);
+    let exports = paths::volume(&context.settings.root_dir, pod_uid, nfs::PLUGIN, "");
     let done = tokio::task::spawn_blocking(move || {
         // A mount point may hide another one: look again until nothing is mounted.
         for _ in 0..8 {
@@ -272,6 +296,10 @@ pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
         }
         if !host::mounts::below(&folder)?.is_empty() {
             return Err(std::io::Error::other(format!("{} still has mounts", folder.display())));
+        }
+        // A mount that was begun long ago may come through at this moment: only an empty folder goes, and with it the place for that mount.
+        for export in std::fs::read_dir(exports).into_iter().flatten() {
+            std::fs::remove_dir(export?.path())?;
         }
         for part in ["volume-subpaths", "volumes"] {
             match std::fs::remove_dir_all(folder.join(part)) {

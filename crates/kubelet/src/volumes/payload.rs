@@ -41,6 +41,17 @@ pub fn add_items(
     Ok(())
 }
 
+/// With paths such as `./a//b` in their plain form.
+pub fn plain(payload: Payload) -> Payload {
+    let mut out = Payload::new();
+    for (path, file) in payload {
+        let parts: Vec<&str> =
+            path.split('/').enumerate().filter(|(at, part)| *part != "." && (*at == 0 || !part.is_empty())).map(|(_, part)| part).collect();
+        out.insert(parts.join("/"), file);
+    }
+    out
+}
+
 /// A path that stays inside the volume and does not look like the writer's own files.
 pub fn valid_path(path: &str) -> bool {
     let inside = Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));

@@ -5,19 +5,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 /// Binds `relative` of the volume onto `target` and returns `target`. A missing folder is made, with the volume's mode.
-pub fn prepare(volume: &Path, relative: &str, target: &Path, read_only: bool) -> Result<PathBuf, String> {
+pub fn prepare(volume: &Path, relative: &str, target: &Path) -> Result<PathBuf, String> {
     let relative = Path::new(relative);
     if relative.is_absolute() || relative.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
         return Err(format!("subPath {:?} must be a relative path without '..'", relative.display()));
     }
-    bind(volume, relative, target, read_only).map_err(|error| error.to_string())?;
+    bind(volume, relative, target).map_err(|error| error.to_string())?;
     Ok(target.to_owned())
 }
 
-fn bind(volume: &Path, relative: &Path, target: &Path, read_only: bool) -> io::Result<()> {
+fn bind(volume: &Path, relative: &Path, target: &Path) -> io::Result<()> {
     let source = match host::mounts::open_beneath(volume, relative) {
         Ok(source) => source,
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !read_only => {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
             make_dirs(volume, relative)?;
             host::mounts::open_beneath(volume, relative)?
         }
@@ -63,15 +63,16 @@ mod tests {
     fn paths_that_lead_out_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         for path in ["../x", "/x", "a/../../x"] {
-            assert!(prepare(dir.path(), path, &dir.path().join("t"), false).is_err(), "{path}");
+            assert!(prepare(dir.path(), path, &dir.path().join("t")).is_err(), "{path}");
         }
     }
 
     #[test]
     fn missing_folders_are_made_inside() {
         let dir = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o2777)).unwrap();
         make_dirs(dir.path(), Path::new("a/b")).unwrap();
-        assert!(dir.path().join("a/b").is_dir());
+        assert_eq!(std::fs::metadata(dir.path().join("a/b")).unwrap().mode(), 0o42777, "who may write to the volume may write there");
         std::os::unix::fs::symlink("/tmp", dir.path().join("out")).unwrap();
         assert!(make_dirs(dir.path(), Path::new("out/x")).is_err());
     }

@@ -20,6 +20,7 @@ fn record(name: &str, state: State, exit_code: i32) -> ContainerRecord {
     ContainerRecord {
         id: format!("id-{name}"),
         name: name.into(),
+        sandbox: "s".into(),
         state,
         image: String::new(),
         image_ref: String::new(),
@@ -133,4 +134,38 @@ fn a_changed_image_restarts() {
     let got = plan_of(&pod("Never", &[], &["a"]), &running(&[changed]), &Results::default());
     assert_eq!(got.kill[0].message, "Container a definition changed, will be restarted");
     assert_eq!(got.start, [Slot::Regular(0)]);
+}
+
+#[test]
+fn in_a_new_sandbox_all_init_containers_run_again() {
+    let pod = pod("Always", &[("a", false), ("b", false)], &["main"]);
+    let former = |name: &str, code| ContainerRecord { sandbox: "former".into(), ..record(name, State::Exited, code) };
+    let starts = |new: &[ContainerRecord]| {
+        let all = [new, &[former("main", 255), former("b", 0), former("a", 0)]].concat();
+        plan_of(&pod, &running(&all), &Results::default()).start
+    };
+    assert_eq!(starts(&[record("a", State::Running, 0)]), []);
+    assert_eq!(starts(&[record("a", State::Exited, 1)]), [Slot::Init(0)]);
+    assert_eq!(starts(&[record("a", State::Exited, 0)]), [Slot::Init(1)]);
+    assert_eq!(starts(&[record("b", State::Exited, 0), record("a", State::Exited, 0)]), [Slot::Regular(0)]);
+}
+
+#[test]
+fn a_rule_restarts_all_containers_from_the_first() {
+    let mut pod = pod("Never", &[("setup", false), ("watcher", true)], &["main"]);
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "NotIn", "values": [0]}}]);
+    pod.spec.as_mut().unwrap().init_containers.as_mut().unwrap()[1].restart_policy_rules = serde_json::from_value(rules).unwrap();
+    let of = |records: &[ContainerRecord]| plan_of(&pod, &running(records), &Results::default());
+    let second = |name: &str, state| {
+        let mut record = record(name, state, 0);
+        rounds::mark(&mut record.annotations, 1);
+        record
+    };
+    let (setup, watcher) = (record("setup", State::Exited, 0), record("watcher", State::Exited, 88));
+    let first = of(&[record("main", State::Running, 0), watcher.clone(), setup.clone()]);
+    assert_eq!((first.kill.len(), first.kill[0].grace_seconds, first.start, first.kill_pod), (1, Some(0), vec![], false));
+    let main = record("main", State::Exited, 137);
+    assert_eq!(of(&[main.clone(), watcher.clone(), setup]).start, [Slot::Init(0)]);
+    assert_eq!(of(&[second("setup", State::Exited), main.clone(), watcher]).start, [Slot::Init(1)]);
+    assert_eq!(of(&[second("watcher", State::Running), second("setup", State::Exited), main]).start, [Slot::Regular(0)]);
 }

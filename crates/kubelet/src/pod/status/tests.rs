@@ -11,6 +11,7 @@ fn record(name: &str, state: State) -> ContainerRecord {
     ContainerRecord {
         id: format!("id-{name}"),
         name: name.into(),
+        sandbox: String::new(),
         state,
         image: "docker.io/library/x:1".into(),
         image_ref: "sha256:1".into(),

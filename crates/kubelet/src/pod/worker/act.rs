@@ -24,6 +24,9 @@ impl Worker {
         if let Err(next) = self.prepare(pod).await {
             return next;
         }
+        if plan.create_sandbox.is_some_and(|attempt| attempt > 0) {
+            self.context.event(pod, None, EventType::Normal, "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.");
+        }
         if plan.kill_pod && (runtime.has_running() || runtime.ready_sandbox().is_some()) {
             if let Err(cause) = kill::pod(&self.context, pod, runtime, kill::pod_grace(pod)).await {
                 self.context.event(pod, None, EventType::Warning, "FailedKillPod", format!("error killing pod: {cause}"));
@@ -79,18 +82,15 @@ impl Worker {
             self.shared.stop_with(Verdict::new("UnexpectedAdmissionError", message), None);
             return Err(Next::Again);
         }
-        match volumes::set_up(&self.context, pod).await {
-            Ok(mounted) => {
-                self.mounted = mounted;
-                Ok(())
-            }
-            Err(error) => {
-                tracing::warn!(pod = described(pod), volume = error.volume, cause = error.cause, "a volume cannot be set up");
-                let note = format!("MountVolume.SetUp failed for volume {:?} : {}", error.volume, error.cause);
-                self.context.event(pod, None, EventType::Warning, "FailedMount", note);
-                Err(Next::Wait(SHORT_RETRY))
-            }
+        let errors;
+        (self.mounted, errors) = volumes::set_up(&self.context, pod, &self.mounted).await;
+        for error in &errors {
+            tracing::warn!(pod = described(pod), volume = error.volume, cause = error.cause, "a volume cannot be set up");
+            let note = format!("MountVolume.SetUp failed for volume {:?} : {}", error.volume, error.cause);
+            self.context.event(pod, None, EventType::Warning, "FailedMount", note);
         }
+        // With what it had before, as when a Secret was deleted or the API is away, a pod goes on and its containers are restarted.
+        if errors.iter().all(|error| self.mounted.get(&error.volume).is_some()) { Ok(()) } else { Err(Next::Wait(SHORT_RETRY)) }
     }
 
     async fn kill_some(&mut self, pod: &Pod, runtime: &RuntimePod, plan: &Plan) {

@@ -40,6 +40,40 @@ spec:
       containers: [{name: c, image: nobody/has:this}]
 "#;
 
+const GUESTS: &str = r#"
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: hollow}
+spec:
+  selector: {matchLabels: {daemon: hollow}}
+  template:
+    metadata: {labels: {daemon: hollow}}
+    spec:
+      nodeSelector: {hollow.oxikube.io/group: hollow}
+      tolerations: [{key: hollow, operator: Exists}]
+      containers: [{name: c, image: nobody/has:this}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: guest}
+spec:
+  nodeName: hollow-1
+  tolerations: [{key: drain, operator: Exists, effect: NoExecute, tolerationSeconds: 2}]
+  containers: [{name: c, image: nobody/has:this}]
+"#;
+
+/// Taints as `kubectl taint` makes them: without a time.
+fn tainted(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl(&["taint", "node", "hollow-0", "special=yes:NoSchedule"])?;
+    cluster.apply(GUESTS)?;
+    cluster.kubectl(&["rollout", "status", "daemonset/hollow", "--timeout=30s"])?;
+    cluster.kubectl(&["set", "image", "daemonset/hollow", "c=nobody/has:that"])?;
+    cluster.kubectl(&["rollout", "status", "daemonset/hollow", "--timeout=30s"])?;
+    cluster.kubectl(&["taint", "node", "hollow-1", "drain=yes:NoExecute"])?;
+    cluster.kubectl(&["wait", "--for=delete", "pod/guest", "--timeout=30s"])?;
+    cluster.kubectl(&["delete", "daemonset/hollow"]).map(drop)
+}
+
 struct Nodes(Child);
 
 impl Drop for Nodes {
@@ -59,6 +93,7 @@ fn simulated(cluster: &Cluster) -> Result<()> {
     done.and_then(|_| cluster.kubectl(&["wait", "--for=condition=Complete", "job/hollow", "--timeout=60s"]))?;
     let places = cluster.jsonpath(&["pods", "--selector=app=hollow"], "{.items[*].spec.nodeName}")?;
     ensure!(places.split(' ').all(|name| name.starts_with("hollow-")) && places.split(' ').count() == 6, "{places}");
+    tainted(cluster)?;
     cluster.kubectl(&["delete", "deployment/hollow", "job/hollow"])?;
     wait::until(Duration::from_secs(30), "the pods end", || {
         let left = cluster.kubectl(&["get", "pods", "--selector=app=hollow", "-o", "name"])?;

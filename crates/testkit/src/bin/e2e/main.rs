@@ -6,6 +6,7 @@
 mod autoscaling;
 mod basics;
 mod bootstrap;
+mod charts;
 mod crds;
 mod disk;
 mod drivers;
@@ -118,7 +119,18 @@ fn tests() -> Vec<Test> {
 
 /// Those that need nothing of the others. They have a cluster of their own, in the lane that is free first.
 fn apart() -> Vec<Test> {
-    [jobs::TESTS, crds::TESTS, policies::TESTS, operator::TESTS, tenants::TESTS, volumes::TESTS, drivers::TESTS, resize::TESTS].concat()
+    [
+        jobs::TESTS,
+        crds::TESTS,
+        policies::TESTS,
+        operator::TESTS,
+        tenants::TESTS,
+        volumes::TESTS,
+        drivers::TESTS,
+        resize::TESTS,
+        charts::TESTS,
+    ]
+    .concat()
 }
 
 fn main() -> ExitCode {
