@@ -118,6 +118,7 @@ mod tests {
         check(json!({"hostPath": {"path": "/x"}, "volumeMode": "Block"}), false);
         check(json!({"csi": {"driver": "d", "volumeHandle": "h"}}), true);
         check(json!({"local": {"path": "/x"}, "claimRef": {"uid": "other"}}), false);
-        check(json!({"nfs": {"path": "/x", "server": "s"}}), false);
+        check(json!({"nfs": {"path": "/x", "server": "s"}}), true);
+        check(json!({"fc": {"lun": 1}}), false);
     }
 }
