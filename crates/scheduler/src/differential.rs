@@ -46,6 +46,7 @@ fn by_scheduler(profile: &Profile, cluster: &mut Cache, pod: &Arc<PodInfo>) -> V
     }
     // Nobody binds the pod: what was reserved for it is free again.
     cluster.devices.pending.lock().clear();
+    cluster.volumes.promises.lock().clear();
     verdict
 }
 
