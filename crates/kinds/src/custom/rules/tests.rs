@@ -138,3 +138,18 @@ fn what_could_cost_too_much_is_refused() {
     let text = json!({"type": "object", "properties": {"s": {"type": "string", "x-kubernetes-validations": [{"rule": "self.matches('^[a-z]+$')"}]}}});
     assert_eq!(written(&text), [""; 0], "one text without a limit is no danger");
 }
+
+#[test]
+fn keys_of_maps_are_paid_for_when_a_rule_runs() {
+    let pattern = "^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$";
+    let rules = json!([
+        {"rule": format!(r#"self.all(key, key.matches(r"""{pattern}"""))"#), "message": "no label"},
+        {"rule": "self.all(key, key.split('/')[0].size() < 100)"},
+    ]);
+    let schema = json!({"type": "object", "properties": {"spec": {
+        "type": "object", "maxProperties": 8, "additionalProperties": {"type": "string"}, "x-kubernetes-validations": rules}}});
+    assert_eq!(applied(&schema, json!({"example.com/a": ""}), None), [""; 0]);
+    assert_eq!(applied(&schema, json!({"a b": ""}), None), [r#"spec: Invalid value: "object": no label"#]);
+    let long = Value::Object([("a".repeat(1_000_000), json!(""))].into_iter().collect());
+    assert!(applied(&schema, long, None).concat().contains("cost"));
+}

@@ -56,7 +56,8 @@ pub fn of(schema: &Value, is_root: bool) -> Option<Declared> {
             Some(values) => {
                 let values = inner(values)?;
                 let max = limit(schema, "maxProperties").unwrap_or((REQUEST - 2) / (values.least + 6));
-                let key = Bounded { ty: Type::String, max: REQUEST - 2 };
+                // No schema can limit a key, so upstream counts it as empty. A run still pays for its length.
+                let key = Bounded { ty: Type::String, max: 0 };
                 declared(Type::Map(Arc::new(cel::MapType { key, value: values.value })), max, 2)
             }
             None => object(schema, is_root),
