@@ -146,7 +146,7 @@ impl Checker<'_> {
             Type::Dyn => Some(Bounded::unlimited(Type::Dyn)),
             Type::Map(map) => Some(map.value.clone()),
             Type::Object(object) => {
-                let found = object.fields.get(field).map(|field| field.value.clone());
+                let found = object.field(field).map(|field| field.value.clone());
                 if found.is_none() {
                     self.fault(at, format!("undefined field '{field}'"));
                 }

@@ -76,6 +76,16 @@ pub struct Field {
     pub value: Bounded,
 }
 
+impl ObjectType {
+    /// A reserved word means nothing else after a dot, so it may stand there unescaped too.
+    pub(crate) fn field(&self, name: &str) -> Option<&Field> {
+        match self.fields.get(name) {
+            None if crate::parser::is_reserved(name) => self.fields.get(&format!("__{name}__")),
+            found => found,
+        }
+    }
+}
+
 impl Bounded {
     /// Of values whose size nobody limits.
     pub fn unlimited(ty: Type) -> Self {

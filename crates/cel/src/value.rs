@@ -185,7 +185,7 @@ impl<'a> Map<'a> {
         match self {
             Self::Json(fields, ty) => match ty {
                 Type::Object(object) => {
-                    let field = object.fields.get(name)?;
+                    let field = object.field(name)?;
                     // Null is the absence of a field that cannot be null.
                     fields.get(&field.json).map(|value| Value::of(value, &field.value.ty))
                 }

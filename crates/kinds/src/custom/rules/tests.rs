@@ -153,3 +153,13 @@ fn keys_of_maps_are_paid_for_when_a_rule_runs() {
     let long = Value::Object([("a".repeat(1_000_000), json!(""))].into_iter().collect());
     assert!(applied(&schema, long, None).concat().contains("cost"));
 }
+
+#[test]
+fn reserved_words_name_fields_unescaped_too() {
+    let schema = schema(json!([{"rule": "has(self.namespace) && self.namespace == self.__namespace__ && self.namespace > 0"}]));
+    assert_eq!(applied(&schema, json!({"namespace": 1}), None), [""; 0]);
+    for spec in [json!({"namespace": 0}), json!({})] {
+        assert!(applied(&schema, spec, None).concat().contains("failed rule"));
+    }
+    assert!(written(&self::schema(json!([{"rule": "self.package > 0"}]))).concat().contains("undefined field 'package'"));
+}
