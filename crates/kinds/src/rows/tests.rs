@@ -174,3 +174,20 @@ fn selectable_fields_exist() {
         assert_eq!(fields.len(), row.selectable_names().len(), "{}", row.info().kind);
     }
 }
+
+/// The spec of the kind's fixture after a create, with one field set.
+fn spec_with(group: &str, resource: &str, field: &str, value: Value) -> Value {
+    let row = find(group, "v1", resource).expect("a row");
+    let mut object = complete(row);
+    object["spec"][field] = value;
+    created(row, &object).to_value()["spec"].take()
+}
+
+#[test]
+fn a_job_template_gets_no_defaults_of_a_job() {
+    let spec = spec_with("batch", "cronjobs", "suspend", json!(true));
+    let job = spec["jobTemplate"]["spec"].as_object().expect("a spec");
+    assert_eq!(job.keys().collect::<Vec<_>>(), ["template"]);
+    assert_eq!(job["template"]["spec"]["dnsPolicy"], "ClusterFirst");
+    assert_eq!(spec_with("batch", "jobs", "suspend", json!(true))["backoffLimit"], 6);
+}

@@ -29,10 +29,7 @@ impl Kind for CronJob {
         set(&mut spec.successful_jobs_history_limit, 3);
         set(&mut spec.failed_jobs_history_limit, 1);
         spec.job_template.metadata.get_or_insert_default();
-        let job_spec = spec.job_template.spec.get_or_insert_default();
-        job::default_spec(job_spec);
-        // Jobs decide that for themselves when they are made.
-        job_spec.manual_selector = job_spec.manual_selector.filter(|manual| *manual);
+        job::default_parts(spec.job_template.spec.get_or_insert_default());
         self.status.get_or_insert_default();
     }
 

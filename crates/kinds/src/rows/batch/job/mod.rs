@@ -134,8 +134,8 @@ fn state(job: &Job) -> &'static str {
     }
 }
 
-/// Defaults of a job's spec, in a Job or in a CronJob's template (pkg/apis/batch/v1/defaults.go).
-pub fn default_spec(spec: &mut JobSpec) {
+/// Defaults of a Job's spec (pkg/apis/batch/v1/defaults.go).
+fn default_spec(spec: &mut JobSpec) {
     if spec.completions.is_none() && spec.parallelism.is_none() {
         spec.completions = Some(1);
     }
@@ -146,6 +146,11 @@ pub fn default_spec(spec: &mut JobSpec) {
     set(&mut spec.manual_selector, false);
     let replacement = if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
     set_text(&mut spec.pod_replacement_policy, replacement);
+    default_parts(spec);
+}
+
+/// All that a CronJob's template gets. The others depend on fields that may still change there, so each Job gets them when it is made.
+pub fn default_parts(spec: &mut JobSpec) {
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|policy| &mut policy.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
             set_text(&mut pattern.status, "True");
