@@ -200,6 +200,13 @@ fn updates_go_from_the_top_to_the_partition_and_back() {
 }
 
 #[test]
+fn a_rolling_update_needs_no_parameters() {
+    let mut world = World::new(3, json!({"updateStrategy": {"type": "RollingUpdate"}}));
+    world.settle(0);
+    assert_eq!(world.image("two").settle(2), "-web-2 +web-2 -web-1 +web-1 -web-0 +web-0");
+}
+
+#[test]
 fn a_broken_update_stops_at_its_first_pod() {
     let mut world = World::new(3, json!({}));
     world.settle(0);

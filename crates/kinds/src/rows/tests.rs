@@ -191,3 +191,12 @@ fn a_job_template_gets_no_defaults_of_a_job() {
     assert_eq!(job["template"]["spec"]["dnsPolicy"], "ClusterFirst");
     assert_eq!(spec_with("batch", "jobs", "suspend", json!(true))["backoffLimit"], 6);
 }
+
+#[test]
+fn a_stateful_set_that_names_its_strategy_gets_no_partition() {
+    let stored = |strategy: Value| spec_with("apps", "statefulsets", "updateStrategy", strategy)["updateStrategy"].take();
+    let whole = json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0}});
+    assert_eq!(stored(json!({})), whole);
+    assert_eq!(stored(json!({"type": "RollingUpdate", "rollingUpdate": {}})), whole);
+    assert_eq!(stored(json!({"type": "RollingUpdate"})), json!({"type": "RollingUpdate"}));
+}

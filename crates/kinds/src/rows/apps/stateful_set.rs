@@ -26,9 +26,13 @@ impl Kind for StatefulSet {
         let spec = self.spec.get_or_insert_default();
         set_text(&mut spec.pod_management_policy, "OrderedReady");
         let strategy = spec.update_strategy.get_or_insert_default();
-        set_text(&mut strategy.type_, "RollingUpdate");
-        if strategy.type_.as_deref() == Some("RollingUpdate") {
-            set(&mut strategy.rolling_update.get_or_insert_default().partition, 0);
+        // Unlike a Deployment, a set that names its type gets no parameters.
+        if strategy.type_.as_deref().is_none_or(str::is_empty) {
+            strategy.type_ = Some("RollingUpdate".into());
+            strategy.rolling_update.get_or_insert_default();
+        }
+        if let (Some("RollingUpdate"), Some(rolling)) = (strategy.type_.as_deref(), &mut strategy.rolling_update) {
+            set(&mut rolling.partition, 0);
         }
         let retention = spec.persistent_volume_claim_retention_policy.get_or_insert_default();
         set_text(&mut retention.when_deleted, "Retain");
