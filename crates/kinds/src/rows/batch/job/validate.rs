@@ -1,7 +1,7 @@
 //! Rules on Jobs (pkg/apis/batch/validation). Those on their policies and their status are in `validation`.
 
-use api::batch::v1::{Job, JobSpec};
-use api::core::v1::{Affinity, PodTemplateSpec};
+use api::batch::v1::{Job, JobSpec, JobStatus};
+use api::core::v1::{Affinity, Container, PodSpec};
 use api::{FieldErrors, Path, names};
 
 use crate::validation::{each, immutable, job_policies, not_negative_opt, one_of_present, pod_template, selectors, shown};
@@ -172,12 +172,17 @@ pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
         errors.invalid(&path.child("completions"), completions, "can only be modified in tandem with spec.parallelism");
     }
     immutable(errors, &path.child("selector"), &spec.selector, &before.selector);
-    let not_started = old.status.as_ref().is_none_or(|status| status.start_time.is_none());
-    let mut template = spec.template.clone();
-    if before.suspend == Some(true) && not_started {
-        scheduling_directives(&mut template, &before.template);
-    }
-    if template != before.template {
+    if before.suspend == Some(true) && old.status.as_ref().is_none_or(is_at_rest) {
+        let mut pod = spec.template.spec.clone();
+        if let (Some(pod), Some(before)) = (&mut pod, &before.template.spec) {
+            scheduling_directives(pod, before);
+            resources(&mut pod.containers, &before.containers);
+            resources(pod.init_containers.as_deref_mut().unwrap_or_default(), before.init_containers.as_deref().unwrap_or_default());
+        }
+        if pod != before.template.spec {
+            errors.invalid(&path.child("template.spec"), &shown(&spec.template.spec), crate::validation::IMMUTABLE);
+        }
+    } else if spec.template != before.template {
         errors.invalid(&path.child("template"), &codec::Codec::encode_value(&spec.template), crate::validation::IMMUTABLE);
     }
     immutable(errors, &path.child("completionMode"), &spec.completion_mode, &before.completion_mode);
@@ -187,18 +192,25 @@ pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
     immutable(errors, &path.child("successPolicy"), &spec.success_policy, &before.success_policy);
 }
 
-/// What decides where pods go may change while a job never ran (KEP-2926), but for affinity between pods.
-fn scheduling_directives(new: &mut PodTemplateSpec, old: &PodTemplateSpec) {
-    if let (Some(spec), Some(before)) = (&mut new.spec, &old.spec) {
-        let mut affinity = spec.affinity.take().unwrap_or_default();
-        affinity.node_affinity = before.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
-        spec.affinity = Some(affinity).filter(|affinity| before.affinity.is_some() || *affinity != Affinity::default());
-        spec.node_selector.clone_from(&before.node_selector);
-        spec.tolerations.clone_from(&before.tolerations);
-        spec.scheduling_gates.clone_from(&before.scheduling_gates);
-    }
-    if let (Some(meta), Some(before)) = (&mut new.metadata, &old.metadata) {
-        meta.annotations.clone_from(&before.annotations);
-        meta.labels.clone_from(&before.labels);
+/// Whether no pod of a suspended job runs: it never started, or the controller has stopped it.
+fn is_at_rest(status: &JobStatus) -> bool {
+    let is_stopped = status.conditions.iter().flatten().any(|condition| condition.type_ == "Suspended" && condition.status == "True");
+    (status.start_time.is_none() || is_stopped) && status.active.unwrap_or(0) == 0
+}
+
+/// What decides where pods go may change while a job rests (KEP-2926), but for affinity between pods.
+fn scheduling_directives(spec: &mut PodSpec, before: &PodSpec) {
+    let mut affinity = spec.affinity.take().unwrap_or_default();
+    affinity.node_affinity = before.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
+    spec.affinity = Some(affinity).filter(|affinity| before.affinity.is_some() || *affinity != Affinity::default());
+    spec.node_selector.clone_from(&before.node_selector);
+    spec.tolerations.clone_from(&before.tolerations);
+    spec.scheduling_gates.clone_from(&before.scheduling_gates);
+}
+
+/// So may what its containers ask for: a queue fits them to the room that it has.
+fn resources(containers: &mut [Container], before: &[Container]) {
+    for (container, before) in containers.iter_mut().zip(before) {
+        container.resources.clone_from(&before.resources);
     }
 }
