@@ -33,11 +33,13 @@ pub fn is_ours(claim: &PersistentVolumeClaim, place: &Place) -> bool {
 pub fn volume(claim: &PersistentVolumeClaim, class: Option<&StorageClass>, place: &Place) -> Result<PersistentVolume, String> {
     let class = class.ok_or("failed to get target node: the claim's StorageClass does not exist")?;
     let wanted = spec(claim);
+    let refused = |cause: &str| format!("failed to provision volume with StorageClass {:?}: {cause}", class_name(class));
     if wanted.volume_mode.as_deref() == Some("Block") {
-        return Err(format!(
-            "failed to provision volume with StorageClass {:?}: only volumeMode Filesystem is supported",
-            class_name(class)
-        ));
+        return Err(refused("only volumeMode Filesystem is supported"));
+    }
+    // An empty folder would pass for the clone or the restored snapshot.
+    if wanted.data_source.is_some() || wanted.data_source_ref.is_some() {
+        return Err(refused("dataSource and dataSourceRef are not supported: only empty volumes can be made"));
     }
     let key = client::key_of(claim);
     let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
@@ -137,6 +139,16 @@ mod tests {
         assert_eq!(folder(&volume, &place()), Some("/data/volumes/pvc-u_team_data".into()));
         assert_eq!(folder(&volume, &Place { node: "two".into(), ..place() }), None);
         assert_eq!(folder(&volume, &Place { folder: "/data".into(), ..place() }), None);
+    }
+
+    #[test]
+    fn a_claim_with_a_source_gets_no_empty_volume() {
+        for field in ["dataSource", "dataSourceRef"] {
+            let mut copy = serde_json::to_value(claim("one", NAME)).expect("JSON");
+            copy["spec"][field] = json!({"kind": "PersistentVolumeClaim", "name": "original"});
+            let copy = serde_json::from_value(copy).expect("a claim");
+            assert!(volume(&copy, Some(&class()), &place()).is_err_and(|cause| cause.contains(field)), "{field}");
+        }
     }
 
     #[test]
