@@ -20,8 +20,6 @@ pub enum NameRule {
     DnsSubdomain,
     /// RFC 1123 label: namespaces.
     DnsLabel,
-    /// RFC 1035 label: services.
-    Dns1035Label,
     /// Any path segment (no `/`, `%`, not `.` or `..`): RBAC kinds.
     PathSegment,
 }

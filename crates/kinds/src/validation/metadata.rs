@@ -16,7 +16,6 @@ pub fn name_problems(rule: NameRule, name: &str) -> Vec<String> {
     match rule {
         NameRule::DnsSubdomain => names::dns_subdomain(name),
         NameRule::DnsLabel => names::dns_label(name),
-        NameRule::Dns1035Label => names::dns_1035_label(name),
         NameRule::PathSegment => names::path_segment(name),
     }
 }
