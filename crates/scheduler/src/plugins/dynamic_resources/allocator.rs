@@ -1,4 +1,4 @@
-//! Which devices a claim gets on a node: a search over all ways to fill its requests, in order, that ends with the first one which its constraints allow
+//! Which devices a pod's claims get on a node: a search over all ways to fill their requests, in order, that ends with the first one which constraints allow
 //! (staging/src/k8s.io/dynamic-resource-allocation/structured).
 
 use std::collections::HashMap;
@@ -18,11 +18,15 @@ use super::selector::Selectors;
 use super::shares::{Amounts, Taken, consumed};
 use crate::state::NodeInfo;
 
-/// A search that takes longer is given up: the claim asks for what could only be found by chance.
+/// A search that takes longer is given up: the pod asks for what could only be found by chance.
 const MOST_STEPS: usize = 100_000;
+
+/// The place of a claim, and what is wrong with it.
+type Fault = (usize, String);
 
 /// A request, or one of its alternatives, in the same words.
 struct Wish<'r> {
+    claim: usize,
     name: String,
     class: &'r str,
     mode: Option<&'r str>,
@@ -35,6 +39,8 @@ struct Wish<'r> {
 
 /// One way to fill a request.
 struct Choice<'c> {
+    /// The place of its claim.
+    claim: usize,
     /// `request`, or `request/alternative`.
     name: String,
     class: &'c DeviceClass,
@@ -46,6 +52,10 @@ struct Choice<'c> {
     capacity: Option<&'c CapacityRequirements>,
     /// Places in the list of offers.
     fitting: Vec<usize>,
+}
+
+pub fn requests_of(claim: &ResourceClaim) -> impl Iterator<Item = &DeviceRequest> {
+    claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten())
 }
 
 fn tolerated(taint: &DeviceTaint, tolerations: &[DeviceToleration]) -> bool {
@@ -70,15 +80,15 @@ pub struct Search<'a> {
     pub slices: &'a Slices,
     pub classes: &'a [Arc<DeviceClass>],
     pub selectors: &'a Selectors,
-    /// What others have, and what earlier claims of the pod got in this search.
-    pub taken: Taken,
+    /// What others have.
+    pub taken: &'a Taken,
 }
 
 struct Way<'r, 's> {
     offers: &'r Offers<'s>,
-    /// By request.
+    /// By request, those of one claim after those of the other.
     choices: &'r [Vec<Choice<'r>>],
-    claim: &'r ResourceClaim,
+    claims: &'r [&'r ResourceClaim],
     taken: &'r Taken,
     /// The request's place, that of its choice, and that of the offer.
     chosen: Vec<(usize, usize, usize)>,
@@ -86,29 +96,28 @@ struct Way<'r, 's> {
 }
 
 impl Search<'_> {
-    /// The claim's devices on this node, which count as taken from then on; `None` where there are not enough. An error is a fault of the claim.
-    pub fn allocate(&mut self, claim: &ResourceClaim, node: &NodeInfo) -> Result<Option<AllocationResult>, String> {
+    /// The devices of each claim on this node; `None` where there are not enough. One search for all, as what one claim takes another may need.
+    pub fn allocate(&self, claims: &[&ResourceClaim], node: &NodeInfo) -> Result<Option<Vec<AllocationResult>>, Fault> {
+        if claims.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
         let slices = self.slices.of(&node.name);
-        let offers = Offers::new(&slices, &self.slices.rules, node, &self.taken);
-        let devices = claim.spec.devices.clone().unwrap_or_default();
-        let requests = devices.requests.unwrap_or_default();
+        let offers = Offers::new(&slices, &self.slices.rules, node, self.taken);
         let mut choices = Vec::new();
-        for request in &requests {
-            choices.push(self.choices(request, &offers.list)?);
+        for (at, claim) in claims.iter().enumerate() {
+            for request in requests_of(claim) {
+                choices.push(self.choices(at, request, &offers.list).map_err(|cause| (at, cause))?);
+            }
         }
-        let mut way = Way { offers: &offers, choices: &choices, claim, taken: &self.taken, chosen: Vec::new(), steps: 0 };
-        if !way.fill(0) {
-            return Ok(None);
-        }
-        let result = way.result(node);
-        self.taken.add(&result);
-        Ok(Some(result))
+        let mut way = Way { offers: &offers, choices: &choices, claims, taken: self.taken, chosen: Vec::new(), steps: 0 };
+        Ok(way.fill(0).then(|| (0..claims.len()).map(|claim| way.result(claim, node)).collect()))
     }
 
     /// All ways to fill a request.
-    fn choices<'r>(&'r self, request: &'r DeviceRequest, offers: &[Offer<'_>]) -> Result<Vec<Choice<'r>>, String> {
+    fn choices<'r>(&'r self, claim: usize, request: &'r DeviceRequest, offers: &[Offer<'_>]) -> Result<Vec<Choice<'r>>, String> {
         if let Some(exact) = &request.exactly {
             let wish = Wish {
+                claim,
                 name: request.name.clone(),
                 class: &exact.device_class_name,
                 mode: exact.allocation_mode.as_deref(),
@@ -122,6 +131,7 @@ impl Search<'_> {
         }
         let alternatives = request.first_available.iter().flatten().map(|one| {
             let wish = Wish {
+                claim,
                 name: format!("{}/{}", request.name, one.name),
                 class: &one.device_class_name,
                 mode: one.allocation_mode.as_deref(),
@@ -155,7 +165,7 @@ impl Search<'_> {
             }
         }
         let (admin, capacity, tolerations) = (wish.admin, wish.capacity, wish.tolerations.unwrap_or_default());
-        Ok(Choice { name, class, count, admin, tolerations, capacity, fitting })
+        Ok(Choice { claim: wish.claim, name, class, count, admin, tolerations, capacity, fitting })
     }
 }
 
@@ -174,6 +184,12 @@ impl Way<'_, '_> {
     fn takers(&self) -> impl Iterator<Item = (&Choice<'_>, usize)> {
         let chosen = self.chosen.iter().map(|(request, at, place)| (&self.choices[*request][*at], *place));
         chosen.filter(|(choice, _)| !choice.admin)
+    }
+
+    /// What is chosen so far for one claim.
+    fn of_claim(&self, claim: usize) -> impl Iterator<Item = (&Choice<'_>, &Offer<'_>)> + Clone {
+        let chosen = self.chosen.iter().map(|(request, at, place)| (&self.choices[*request][*at], &self.offers.list[*place]));
+        chosen.filter(move |(choice, _)| choice.claim == claim)
     }
 
     /// The device is free, or it may be shared and so much is left of it.
@@ -202,9 +218,18 @@ impl Way<'_, '_> {
         })
     }
 
+    /// False: the search is given up.
+    fn step(&mut self) -> bool {
+        self.steps += 1;
+        self.steps <= MOST_STEPS
+    }
+
     fn fill(&mut self, request: usize) -> bool {
         let Some(choices) = self.choices.get(request) else { return true };
         for (at, choice) in choices.iter().enumerate() {
+            if !self.step() {
+                return false;
+            }
             let before = self.chosen.len();
             let found = match choice.count {
                 Some(count) => self.pick(request, at, count, 0),
@@ -212,7 +237,7 @@ impl Way<'_, '_> {
                 None => {
                     let complete = !choice.fitting.is_empty() && choice.fitting.iter().all(|place| self.is_free(choice, *place));
                     self.chosen.extend(choice.fitting.iter().filter(|_| complete).map(|place| (request, at, *place)));
-                    complete && self.holds() && self.fill(request + 1)
+                    complete && self.holds(choice.claim) && self.fill(request + 1)
                 }
             };
             if found {
@@ -231,15 +256,14 @@ impl Way<'_, '_> {
         let choices = self.choices;
         let choice = &choices[request][at];
         for (index, place) in choice.fitting.iter().enumerate().skip(from) {
-            self.steps += 1;
-            if self.steps > MOST_STEPS {
+            if !self.step() {
                 return false;
             }
             if !self.is_free(choice, *place) {
                 continue;
             }
             self.chosen.push((request, at, *place));
-            if self.holds() && self.pick(request, at, left - 1, index + 1) {
+            if self.holds(choice.claim) && self.pick(request, at, left - 1, index + 1) {
                 return true;
             }
             self.chosen.pop();
@@ -247,18 +271,17 @@ impl Way<'_, '_> {
         false
     }
 
-    /// Whether the constraints allow what is chosen so far.
-    fn holds(&self) -> bool {
-        let constraints = self.claim.spec.devices.iter().flat_map(|devices| devices.constraints.iter().flatten());
+    /// Whether the claim's constraints allow what is chosen for it so far.
+    fn holds(&self, claim: usize) -> bool {
+        let constraints = self.claims[claim].spec.devices.iter().flat_map(|devices| devices.constraints.iter().flatten());
         constraints.into_iter().all(|constraint| {
             let named = |name: &str| {
                 let names = constraint.requests.as_deref().unwrap_or_default();
                 names.is_empty() || names.iter().any(|one| one == name || name.split_once('/').is_some_and(|(request, _)| request == one))
             };
-            let concerned = self.chosen.iter().filter(|(request, at, _)| named(&self.choices[*request][*at].name));
-            let values = |name: &str| -> Option<Vec<&DeviceAttribute>> {
-                concerned.clone().map(|(.., place)| attribute(&self.offers.list[*place], name)).collect()
-            };
+            let concerned = self.of_claim(claim).filter(|(choice, _)| named(&choice.name));
+            let values =
+                |name: &str| -> Option<Vec<&DeviceAttribute>> { concerned.clone().map(|(_, offer)| attribute(offer, name)).collect() };
             let same = constraint
                 .match_attribute
                 .as_ref()
@@ -270,9 +293,8 @@ impl Way<'_, '_> {
         })
     }
 
-    fn result(&self, node: &NodeInfo) -> AllocationResult {
-        let results = self.chosen.iter().map(|(request, at, place)| {
-            let (choice, offer) = (&self.choices[*request][*at], &self.offers.list[*place]);
+    fn result(&self, claim: usize, node: &NodeInfo) -> AllocationResult {
+        let results = self.of_claim(claim).map(|(choice, offer)| {
             let (driver, pool, device) = offer.id.clone();
             let share = consumed(offer.device, choice.capacity).filter(|_| offer.device.allow_multiple_allocations == Some(true));
             DeviceRequestAllocationResult {
@@ -291,15 +313,14 @@ impl Way<'_, '_> {
         let results: Vec<_> = results.collect();
         // Drivers that take their time want to know when it began.
         let since = results.iter().any(|result| result.binding_conditions.is_some()).then(|| Time(base::clock::now()));
-        let devices = DeviceAllocationResult { results: Some(results), config: Some(self.config()).filter(|list| !list.is_empty()) };
-        AllocationResult { devices: Some(devices), node_selector: self.node_selector(node), allocation_timestamp: since }
+        let devices = DeviceAllocationResult { results: Some(results), config: Some(self.config(claim)).filter(|list| !list.is_empty()) };
+        AllocationResult { devices: Some(devices), node_selector: self.node_selector(claim, node), allocation_timestamp: since }
     }
 
     /// The classes' words first, so that the claim's have the last one.
-    fn config(&self) -> Vec<DeviceAllocationConfiguration> {
+    fn config(&self, claim: usize) -> Vec<DeviceAllocationConfiguration> {
         let mut used: Vec<&Choice<'_>> = Vec::new();
-        for (request, at, _) in &self.chosen {
-            let choice = &self.choices[*request][*at];
+        for (choice, _) in self.of_claim(claim) {
             if !used.iter().any(|known| known.name == choice.name) {
                 used.push(choice);
             }
@@ -311,7 +332,7 @@ impl Way<'_, '_> {
                 opaque: config.opaque.clone(),
             })
         });
-        let of_claim = self.claim.spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
+        let of_claim = self.claims[claim].spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
         let of_claim = of_claim.map(|config| DeviceAllocationConfiguration {
             source: "FromClaim".into(),
             requests: config.requests.clone(),
@@ -321,10 +342,10 @@ impl Way<'_, '_> {
     }
 
     /// Where the devices can be used; `None` is everywhere.
-    fn node_selector(&self, node: &NodeInfo) -> Option<NodeSelector> {
+    fn node_selector(&self, claim: usize, node: &NodeInfo) -> Option<NodeSelector> {
         let mut terms: HashMap<String, NodeSelectorRequirement> = HashMap::new();
-        for (.., place) in &self.chosen {
-            let (device, spec) = (self.offers.list[*place].device, &self.offers.list[*place].slice.spec);
+        for (_, offer) in self.of_claim(claim) {
+            let (device, spec) = (offer.device, &offer.slice.spec);
             if spec.node_name.is_some() || device.node_name.is_some() || device.binds_to_node == Some(true) {
                 let values = Some(vec![node.name.to_string()]);
                 let field = NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values };

@@ -128,25 +128,22 @@ impl<'a> Needs<'a> {
         if !self.places.iter().all(|place| place.required_holds(&node.name, node.labels())) {
             return Err(Refusal::last(ELSEWHERE));
         }
-        let mut search = Search { slices: &self.slices, classes: &self.classes, selectors: self.selectors, taken: self.taken.clone() };
-        let mut found = Vec::new();
+        let search = Search { slices: &self.slices, classes: &self.classes, selectors: self.selectors, taken: &self.taken };
         let own = self.own_claim(node);
-        for claim in self.open.iter().map(|claim| &**claim).chain(&own) {
-            match search.allocate(claim, node) {
-                Ok(Some(result)) => found.push((claim_id(claim).to_owned(), result)),
-                Ok(None) => return Err(Refusal::last(TOO_FEW)),
-                Err(cause) => {
-                    let fault = format!("claim {}: {cause}", client::key_of(claim));
-                    let mut faults = self.faults.borrow_mut();
-                    let at = faults.iter().position(|known| *known == fault).unwrap_or(faults.len());
-                    if at == faults.len() {
-                        faults.push(fault);
-                    }
-                    return Err(Refusal::last(FAULTS + u32::try_from(at).unwrap_or(0)));
+        let claims: Vec<&ResourceClaim> = self.open.iter().map(|claim| &**claim).chain(&own).collect();
+        match search.allocate(&claims, node) {
+            Ok(Some(results)) => Ok(claims.iter().map(|claim| claim_id(claim).to_owned()).zip(results).collect()),
+            Ok(None) => Err(Refusal::last(TOO_FEW)),
+            Err((claim, cause)) => {
+                let fault = format!("claim {}: {cause}", client::key_of(claims[claim]));
+                let mut faults = self.faults.borrow_mut();
+                let at = faults.iter().position(|known| *known == fault).unwrap_or(faults.len());
+                if at == faults.len() {
+                    faults.push(fault);
                 }
+                Err(Refusal::last(FAULTS + u32::try_from(at).unwrap_or(0)))
             }
         }
-        Ok(found)
     }
 }
 

@@ -6,8 +6,22 @@ use serde_json::{Value, json};
 use super::*;
 use crate::state::volumes::Known;
 
-/// Four GPUs of two models on two sockets, of which the last one is tainted; the answer is the names of those that the claim gets.
+fn claim_on(devices: &Value) -> ResourceClaim {
+    serde_json::from_value(json!({"metadata": {"name": "c"}, "spec": {"devices": devices}})).unwrap()
+}
+
+fn names(result: &AllocationResult) -> String {
+    let results = result.devices.iter().flat_map(|devices| devices.results.iter().flatten());
+    results.map(|one| one.device.as_str()).collect::<Vec<_>>().join(" ")
+}
+
 fn check(devices: Value, wanted: Result<Option<&[&str]>, &str>) {
+    let wanted = wanted.map(|names| names.map(|names| vec![names.join(" ")])).map_err(|cause| (0, cause.to_owned()));
+    assert_eq!(together(std::slice::from_ref(&devices)), wanted, "{devices}");
+}
+
+/// Four GPUs of two models on two sockets, of which the last one is tainted; the answer is the names of those that each claim of a pod gets.
+fn together(claims: &[Value]) -> Result<Option<Vec<String>>, Fault> {
     let gpu = |name: &str, model: &str, socket: i64, taints: Value| json!({"name": name, "attributes": {"model": {"string": model}, "d.example.com/socket": {"int": socket}}, "taints": taints});
     let tainted = json!([{"key": "hot", "effect": "NoSchedule"}]);
     let all = json!([
@@ -26,15 +40,11 @@ fn check(devices: Value, wanted: Result<Option<&[&str]>, &str>) {
     }
     let class = json!({"metadata": {"name": "gpu"}, "spec": {"selectors": [{"cel": {"expression": "device.driver == 'd.example.com'"}}]}});
     let classes = [Arc::new(serde_json::from_value(class).unwrap())];
-    let claim = serde_json::from_value(json!({"metadata": {"name": "c"}, "spec": {"devices": devices}})).unwrap();
+    let claims: Vec<_> = claims.iter().map(claim_on).collect();
     let (slices, selectors) = (Slices::new(&known, &Known::default()), Selectors::default());
-    let mut search = Search { slices: &slices, classes: &classes, selectors: &selectors, taken: Taken::default() };
-    let found = search.allocate(&claim, &NodeInfo::new("n", 0)).map(|result| {
-        let results = result?.devices?.results?;
-        Some(results.into_iter().map(|one| one.device).collect::<Vec<_>>())
-    });
-    let wanted = wanted.map(|names| names.map(|names| names.iter().map(|name| (*name).to_owned()).collect())).map_err(str::to_owned);
-    assert_eq!(found, wanted, "{devices}");
+    let search = Search { slices: &slices, classes: &classes, selectors: &selectors, taken: &Taken::default() };
+    let found = search.allocate(&claims.iter().collect::<Vec<_>>(), &NodeInfo::new("n", 0))?;
+    Ok(found.map(|results| results.iter().map(names).collect()))
 }
 
 fn exactly(name: &str, mode: &str, count: Option<i64>, model: &str) -> Value {
@@ -72,7 +82,7 @@ fn constraints_lead_to_other_ways() {
     check(two(json!({"matchAttribute": "d.example.com/none"})), Ok(None));
 }
 
-/// What claims get one after the other of these devices.
+/// What claims get one after the other of these devices. Each has one request, exact unless it has alternatives.
 fn in_turn(devices: Value, counters: Value, asked: &[Value]) -> Vec<String> {
     let pool = json!({"name": "p", "generation": 1, "resourceSliceCount": 2});
     let mut known = Known::default();
@@ -83,14 +93,15 @@ fn in_turn(devices: Value, counters: Value, asked: &[Value]) -> Vec<String> {
     }
     let classes = [Arc::new(serde_json::from_value(json!({"metadata": {"name": "gpu"}, "spec": {}})).unwrap())];
     let (slices, selectors) = (Slices::new(&known, &Known::default()), Selectors::default());
-    let mut search = Search { slices: &slices, classes: &classes, selectors: &selectors, taken: Taken::default() };
+    let mut taken = Taken::default();
     let mut give = |asked: &Value| {
         let mut request = json!({"deviceClassName": "gpu", "count": 1});
         asked.as_object().unwrap().iter().for_each(|(field, value)| request[field] = value.clone());
-        let claim = json!({"metadata": {"name": "c"}, "spec": {"devices": {"requests": [{"name": "r", "exactly": request}]}}});
-        let found = search.allocate(&serde_json::from_value(claim).unwrap(), &NodeInfo::new("n", 0)).unwrap();
-        let results = found.and_then(|found| found.devices?.results).unwrap_or_default();
-        results.iter().map(|one| one.device.as_str()).collect::<Vec<_>>().join(" ")
+        let request = if asked["firstAvailable"].is_array() { asked.clone() } else { json!({"name": "r", "exactly": request}) };
+        let search = Search { slices: &slices, classes: &classes, selectors: &selectors, taken: &taken };
+        let found = search.allocate(&[&claim_on(&json!({"requests": [request]}))], &NodeInfo::new("n", 0)).unwrap().unwrap_or_default();
+        found.iter().for_each(|result| taken.add(result));
+        found.first().map(names).unwrap_or_default()
     };
     asked.iter().map(&mut give).collect()
 }
@@ -120,4 +131,27 @@ fn claims_share_a_device() {
     assert_eq!(in_turn(devices, json!([]), &[asks("6G"), asks("5G"), asks("4G"), asks("1")]), ["nic", "", "nic", ""]);
     let id = share_id();
     assert_eq!((id.len(), &id[14..15], id.matches('-').count()), (36, "4", 4));
+}
+
+#[test]
+fn a_claim_leaves_what_the_next_one_needs() {
+    let one = |model: &str| json!({"requests": [exactly("r", "ExactCount", Some(1), model)]});
+    assert_eq!(together(&[one(""), one("big")]).unwrap().unwrap(), ["b", "a"]);
+    assert_eq!(together(&[one("big"), one("big")]), Ok(None));
+    // A constraint says nothing on another claim, though its request has the same name.
+    let alike = json!({"requests": [exactly("r", "ExactCount", Some(2), "")], "constraints": [{"matchAttribute": "d.example.com/model"}]});
+    assert_eq!(together(&[one(""), alike.clone()]).unwrap().unwrap(), ["a", "b c"]);
+    assert_eq!(together(&[alike, one("")]).unwrap().unwrap(), ["b c", "a"]);
+    let unknown = json!({"requests": [{"name": "r", "exactly": {"deviceClassName": "x"}}]});
+    assert_eq!(together(&[one(""), unknown]).unwrap_err().0, 1);
+}
+
+/// There are 3^30 ways to fill the claims before the one that cannot be filled.
+#[test]
+fn a_hopeless_search_ends() {
+    let mut looks = exactly("r", "ExactCount", Some(1), "");
+    looks["exactly"]["adminAccess"] = json!(true);
+    let mut claims = vec![json!({"requests": [looks]}); 30];
+    claims.push(json!({"requests": [exactly("r", "ExactCount", Some(2), "big")]}));
+    assert_eq!(together(&claims), Ok(None));
 }
