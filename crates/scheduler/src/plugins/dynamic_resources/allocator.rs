@@ -21,6 +21,9 @@ use crate::state::NodeInfo;
 /// A search that takes longer is given up: the pod asks for what could only be found by chance.
 const MOST_STEPS: usize = 100_000;
 
+/// The API server refuses a claim with more devices.
+const MOST_RESULTS: usize = 32;
+
 /// The place of a claim, and what is wrong with it.
 type Fault = (usize, String);
 
@@ -230,14 +233,17 @@ impl Way<'_, '_> {
             if !self.step() {
                 return false;
             }
+            if self.of_claim(choice.claim).count() + choice.count.unwrap_or(choice.fitting.len()) > MOST_RESULTS {
+                continue;
+            }
             let before = self.chosen.len();
             let found = match choice.count {
                 Some(count) => self.pick(request, at, count, 0),
                 // All means all: one that somebody has is one too few.
                 None => {
-                    let complete = !choice.fitting.is_empty() && choice.fitting.iter().all(|place| self.is_free(choice, *place));
-                    self.chosen.extend(choice.fitting.iter().filter(|_| complete).map(|place| (request, at, *place)));
-                    complete && self.holds(choice.claim) && self.fill(request + 1)
+                    !choice.fitting.is_empty()
+                        && choice.fitting.iter().all(|place| self.take(request, at, *place))
+                        && self.fill(request + 1)
                 }
             };
             if found {
@@ -248,25 +254,34 @@ impl Way<'_, '_> {
         false
     }
 
+    /// Chooses the device if it is free beside what is chosen so far, and the constraints allow it.
+    fn take(&mut self, request: usize, at: usize, place: usize) -> bool {
+        let choices = self.choices;
+        let choice = &choices[request][at];
+        if !self.step() || !self.is_free(choice, place) {
+            return false;
+        }
+        self.chosen.push((request, at, place));
+        let holds = self.holds(choice.claim);
+        if !holds {
+            self.chosen.pop();
+        }
+        holds
+    }
+
     /// Takes `left` more devices for a request, from the place `from` on in those that fit.
     fn pick(&mut self, request: usize, at: usize, left: usize, from: usize) -> bool {
         if left == 0 {
             return self.fill(request + 1);
         }
         let choices = self.choices;
-        let choice = &choices[request][at];
-        for (index, place) in choice.fitting.iter().enumerate().skip(from) {
-            if !self.step() {
-                return false;
+        for (index, place) in choices[request][at].fitting.iter().enumerate().skip(from) {
+            if self.take(request, at, *place) {
+                if self.pick(request, at, left - 1, index + 1) {
+                    return true;
+                }
+                self.chosen.pop();
             }
-            if !self.is_free(choice, *place) {
-                continue;
-            }
-            self.chosen.push((request, at, *place));
-            if self.holds(choice.claim) && self.pick(request, at, left - 1, index + 1) {
-                return true;
-            }
-            self.chosen.pop();
         }
         false
     }

@@ -155,3 +155,26 @@ fn a_hopeless_search_ends() {
     claims.push(json!({"requests": [exactly("r", "ExactCount", Some(2), "big")]}));
     assert_eq!(together(&claims), Ok(None));
 }
+
+#[test]
+fn all_parts_must_fit_side_by_side() {
+    let part = |name: &str| json!({"name": name, "consumesCounters": [{"counterSet": "gpu", "counters": {"memory": {"value": "20Gi"}}}]});
+    let of = |memory: &str| {
+        let counters = json!([{"name": "gpu", "counters": {"memory": {"value": memory}}}]);
+        in_turn(json!([part("a"), part("b")]), counters, &[json!({"allocationMode": "All"})])
+    };
+    assert_eq!(of("40Gi"), ["a b"]);
+    assert_eq!(of("30Gi"), [""]);
+}
+
+#[test]
+fn a_claim_gets_32_devices_at_most() {
+    let given = |there: usize, asked: Value| {
+        let devices = (0..there).map(|at| json!({"name": format!("d{at}")})).collect();
+        in_turn(devices, json!([]), &[asked])[0].split_whitespace().count()
+    };
+    let all = json!({"name": "all", "deviceClassName": "gpu", "allocationMode": "All"});
+    let either = json!({"name": "r", "firstAvailable": [all, {"name": "two", "deviceClassName": "gpu", "count": 2}]});
+    assert_eq!((given(32, either.clone()), given(33, either)), (32, 2));
+    assert_eq!((given(40, json!({"count": 32})), given(40, json!({"count": 33}))), (32, 0));
+}
