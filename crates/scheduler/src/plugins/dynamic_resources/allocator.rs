@@ -53,8 +53,8 @@ struct Choice<'c> {
     tolerations: &'c [DeviceToleration],
     /// How much of each device it wants, where it is not all.
     capacity: Option<&'c CapacityRequirements>,
-    /// Places in the list of offers.
-    fitting: Vec<usize>,
+    /// Places in the list of offers, and the error where a selector could not tell: that counts only if the device would be taken.
+    fitting: Vec<(usize, Option<String>)>,
 }
 
 pub fn requests_of(claim: &ResourceClaim) -> impl Iterator<Item = &DeviceRequest> {
@@ -96,6 +96,8 @@ struct Way<'r, 's> {
     /// The request's place, that of its choice, and that of the offer.
     chosen: Vec<(usize, usize, usize)>,
     steps: usize,
+    /// Ends the search.
+    fault: Option<Fault>,
 }
 
 impl Search<'_> {
@@ -112,8 +114,11 @@ impl Search<'_> {
                 choices.push(self.choices(at, request, &offers.list).map_err(|cause| (at, cause))?);
             }
         }
-        let mut way = Way { offers: &offers, choices: &choices, claims, taken: self.taken, chosen: Vec::new(), steps: 0 };
-        Ok(way.fill(0).then(|| (0..claims.len()).map(|claim| way.result(claim, node)).collect()))
+        let mut way = Way { offers: &offers, choices: &choices, claims, taken: self.taken, chosen: Vec::new(), steps: 0, fault: None };
+        if !way.fill(0) {
+            return way.fault.map_or(Ok(None), Err);
+        }
+        Ok(Some((0..claims.len()).map(|claim| way.result(claim, node)).collect()))
     }
 
     /// All ways to fill a request.
@@ -159,12 +164,10 @@ impl Search<'_> {
         let programs = programs.collect::<Result<Vec<_>, _>>().map_err(|cause| format!("request {name}: {cause}"))?;
         let mut fitting = Vec::new();
         for (place, offer) in offers.iter().enumerate() {
-            let mut fits = true;
-            for program in &programs {
-                fits = fits && program.matches(&offer.id.0, offer.device).map_err(|cause| format!("request {name}: {cause}"))?;
-            }
-            if fits {
-                fitting.push(place);
+            match programs.iter().map(|program| program.matches(&offer.id.0, offer.device)).find(|answer| *answer != Ok(true)) {
+                None => fitting.push((place, None)),
+                Some(Err(cause)) => fitting.push((place, Some(cause))),
+                Some(Ok(_)) => {}
             }
         }
         let (admin, capacity, tolerations) = (wish.admin, wish.capacity, wish.tolerations.unwrap_or_default());
@@ -224,7 +227,7 @@ impl Way<'_, '_> {
     /// False: the search is given up.
     fn step(&mut self) -> bool {
         self.steps += 1;
-        self.steps <= MOST_STEPS
+        self.steps <= MOST_STEPS && self.fault.is_none()
     }
 
     fn fill(&mut self, request: usize) -> bool {
@@ -242,7 +245,7 @@ impl Way<'_, '_> {
                 // All means all: one that somebody has is one too few.
                 None => {
                     !choice.fitting.is_empty()
-                        && choice.fitting.iter().all(|place| self.take(request, at, *place))
+                        && (0..choice.fitting.len()).all(|index| self.take(request, at, index))
                         && self.fill(request + 1)
                 }
             };
@@ -254,14 +257,19 @@ impl Way<'_, '_> {
         false
     }
 
-    /// Chooses the device if it is free beside what is chosen so far, and the constraints allow it.
-    fn take(&mut self, request: usize, at: usize, place: usize) -> bool {
+    /// Chooses one of the devices that fit if it is free beside what is chosen so far, and the constraints allow it.
+    fn take(&mut self, request: usize, at: usize, index: usize) -> bool {
         let choices = self.choices;
         let choice = &choices[request][at];
-        if !self.step() || !self.is_free(choice, place) {
+        let (place, error) = &choice.fitting[index];
+        if !self.step() || !self.is_free(choice, *place) {
             return false;
         }
-        self.chosen.push((request, at, place));
+        if let Some(cause) = error {
+            self.fault = Some((choice.claim, format!("request {}: {cause}", choice.name)));
+            return false;
+        }
+        self.chosen.push((request, at, *place));
         let holds = self.holds(choice.claim);
         if !holds {
             self.chosen.pop();
@@ -274,9 +282,8 @@ impl Way<'_, '_> {
         if left == 0 {
             return self.fill(request + 1);
         }
-        let choices = self.choices;
-        for (index, place) in choices[request][at].fitting.iter().enumerate().skip(from) {
-            if self.take(request, at, *place) {
+        for index in from..self.choices[request][at].fitting.len() {
+            if self.take(request, at, index) {
                 if self.pick(request, at, left - 1, index + 1) {
                     return true;
                 }

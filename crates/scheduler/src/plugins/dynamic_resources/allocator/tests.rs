@@ -178,3 +178,17 @@ fn a_claim_gets_32_devices_at_most() {
     assert_eq!((given(32, either.clone()), given(33, either)), (32, 2));
     assert_eq!((given(40, json!({"count": 32})), given(40, json!({"count": 33}))), (32, 0));
 }
+
+#[test]
+fn a_selector_fails_only_where_it_is_needed() {
+    let selectors = json!([{"cel": {"expression": "device.attributes['d.example.com'].fast == true"}}]);
+    let (any, fast) =
+        (json!({"name": "any", "deviceClassName": "gpu"}), json!({"name": "fast", "deviceClassName": "gpu", "selectors": selectors}));
+    let either = |first: &Value, second: &Value| json!({"requests": [{"name": "r", "firstAvailable": [first, second]}]});
+    check(either(&any, &fast), Ok(Some(&["a"])));
+    let (_, cause) = together(&[either(&fast, &any)]).unwrap_err();
+    assert!(cause.starts_with("request r/fast: "), "{cause}");
+    // Of those without the attribute, one is in use and the other is not reached.
+    let devices = json!([{"name": "a"}, {"name": "b", "attributes": {"fast": {"bool": true}}}, {"name": "c"}]);
+    assert_eq!(in_turn(devices, json!([]), &[json!({}), json!({"selectors": selectors})]), ["a", "b"]);
+}
