@@ -26,6 +26,7 @@ fn the_defaults_are_upstreams() {
     assert_eq!(named(&profile, &profile.stages.post_filter), ["DynamicResources", "DefaultPreemption"]);
     let weights = ["TaintToleration", "NodeAffinity", "NodeResourcesFit", "PodTopologySpread", "InterPodAffinity", "ImageLocality"];
     assert_eq!(weights.map(|name| weight(&profile, name)), [Some(3), Some(2), Some(1), Some(2), Some(2), Some(1)]);
+    assert_eq!(weight(&profile, "DynamicResources"), Some(2));
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub fn defaults(features: &Features) -> Vec<(Box<dyn Plugin>, i64)> {
         (Box::new(volume_zone::VolumeZone), 0),
         (Box::new(pod_topology_spread::PodTopologySpread::default()), 2),
         (Box::new(inter_pod_affinity::InterPodAffinity::default()), 2),
-        (Box::<dynamic_resources::DynamicResources>::default(), 0),
+        (Box::<dynamic_resources::DynamicResources>::default(), 2),
         (Box::new(default_preemption::DefaultPreemption::default()), 0),
         (Box::new(balanced_allocation::NodeResourcesBalancedAllocation::default()), 1),
         (Box::new(image_locality::ImageLocality), 1),

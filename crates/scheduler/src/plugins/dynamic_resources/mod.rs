@@ -9,18 +9,22 @@ mod shares;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::core::v1::PodExtendedResourceClaimStatus;
 use api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceClaimConsumerReference};
 use api::scheduling::v1alpha2::PodGroupResourceClaim;
+use parking_lot::Mutex;
 
 use crate::cycle::Attempt;
-use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PostFilter, PreBind, PreFilter, Refusal, Rejection, VolumeWrite};
+use crate::framework::{
+    ClusterEvent, Events, Filter, Plugin, Points, PostFilter, PreBind, PreFilter, Refusal, Rejection, VolumeWrite, normalize,
+};
 use crate::state::affinity::NodeAffinity;
 use crate::state::devices::claim_id;
 use crate::state::{Cache, NodeInfo, PodInfo, groups};
-use allocator::Search;
+use allocator::{Search, requests_of};
 use offers::Slices;
 use selector::Selectors;
 use shares::Taken;
@@ -29,6 +33,8 @@ use shares::Taken;
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// As many pods may share a claim.
 const MOST_USERS: usize = 256;
+/// A request may have as many, which is what the first one is worth.
+const MOST_ALTERNATIVES: i64 = 8;
 const ELSEWHERE: u32 = 0;
 const TOO_FEW: u32 = 1;
 /// The texts of faults come from here on.
@@ -37,6 +43,8 @@ const FAULTS: u32 = 2;
 #[derive(Default)]
 pub struct DynamicResources {
     selectors: Selectors,
+    /// The `earliness` that Filter found for the pod of this cycle, by the node's place: Score need not search again.
+    ranks: Mutex<HashMap<u32, i64>>,
 }
 
 fn has_claims(pod: &PodInfo) -> bool {
@@ -51,9 +59,20 @@ fn users(claim: &ResourceClaim) -> &[ResourceClaimConsumerReference] {
     claim.status.as_ref().and_then(|status| status.reserved_for.as_deref()).unwrap_or_default()
 }
 
+/// The more, the earlier the alternatives that the claim got stand in their lists (KEP-4816); 0 for a claim without such lists.
+fn earliness(claim: &ResourceClaim, result: &AllocationResult) -> i64 {
+    let given = || result.devices.iter().flat_map(|devices| devices.results.iter().flatten());
+    let is_given = |request: &str, one: &str| given().any(|device| device.request.split_once('/') == Some((request, one)));
+    let chosen = requests_of(claim)
+        .filter_map(|request| request.first_available.iter().flatten().zip(0i64..).find(|(one, _)| is_given(&request.name, &one.name)));
+    chosen.map(|(_, at)| MOST_ALTERNATIVES - at).sum()
+}
+
 /// What the claims of one pod need of its node.
 struct Needs<'a> {
-    selectors: &'a Selectors,
+    plugin: &'a DynamicResources,
+    /// The `earliness` of claims that have devices.
+    rank: i64,
     /// Where the devices are of claims that have some.
     places: Vec<NodeAffinity>,
     open: Vec<Arc<ResourceClaim>>,
@@ -71,7 +90,7 @@ struct Needs<'a> {
 
 impl<'a> Needs<'a> {
     /// The error is why no node can do.
-    fn new(selectors: &'a Selectors, pod: &'a PodInfo, cluster: &Cache) -> Result<Self, String> {
+    fn new(plugin: &'a DynamicResources, pod: &'a PodInfo, cluster: &Cache) -> Result<Self, String> {
         let devices = &cluster.devices;
         let mut claims = devices.of_pod(&pod.pod).map_err(|name| format!("pod claim {name:?}: ResourceClaim not created yet"))?;
         let mut backed = extended::backed(pod, cluster);
@@ -82,7 +101,7 @@ impl<'a> Needs<'a> {
         let all = devices.claims.list();
         let is_shown = |id: &str| all.iter().any(|claim| claim_id(claim) == id && allocation(claim).is_some());
         pending.retain(|(claim, pod, _)| cluster.is_placed(pod) && !is_shown(claim));
-        let (mut places, mut open) = (Vec::new(), Vec::new());
+        let (mut places, mut open, mut rank) = (Vec::new(), Vec::new(), 0);
         for claim in claims {
             let name = claim.metadata.name.as_deref().unwrap_or_default();
             if claim.metadata.deletion_timestamp.is_some() {
@@ -98,6 +117,7 @@ impl<'a> Needs<'a> {
                 Some(result) => {
                     places.extend(result.node_selector.as_ref().map(|selector| NodeAffinity::required(Some(selector))));
                     backed.retain(|_| !is_own);
+                    rank += earliness(&claim, result);
                 }
                 None if is_own => {}
                 None => open.push(claim),
@@ -112,7 +132,7 @@ impl<'a> Needs<'a> {
             true => (Slices::default(), Vec::new()),
             false => (Slices::new(&devices.slices, &devices.rules), devices.classes.list()),
         };
-        Ok(Self { selectors, places, open, slices, classes, taken, faults: RefCell::default(), pod, backed, own })
+        Ok(Self { plugin, rank, places, open, slices, classes, taken, faults: RefCell::default(), pod, backed, own })
     }
 
     /// The claim for extended resources that no plugin of the node offers.
@@ -128,7 +148,7 @@ impl<'a> Needs<'a> {
         if !self.places.iter().all(|place| place.required_holds(&node.name, node.labels())) {
             return Err(Refusal::last(ELSEWHERE));
         }
-        let search = Search { slices: &self.slices, classes: &self.classes, selectors: self.selectors, taken: &self.taken };
+        let search = Search { slices: &self.slices, classes: &self.classes, selectors: &self.plugin.selectors, taken: &self.taken };
         let own = self.own_claim(node);
         let claims: Vec<&ResourceClaim> = self.open.iter().map(|claim| &**claim).chain(&own).collect();
         match search.allocate(&claims, node) {
@@ -149,7 +169,12 @@ impl<'a> Needs<'a> {
 
 impl Filter for Needs<'_> {
     fn test(&self, node: &NodeInfo, _cluster: &Cache) -> Result<(), Refusal> {
-        self.choose(node).map(drop)
+        let found = self.choose(node)?;
+        let rank = self.rank + self.open.iter().zip(&found).map(|(claim, (_, result))| earliness(claim, result)).sum::<i64>();
+        if rank > 0 {
+            self.plugin.ranks.lock().insert(node.place, rank);
+        }
+        Ok(())
     }
 
     fn reasons(&self, code: u32) -> Vec<Cow<'static, str>> {
@@ -205,7 +230,7 @@ fn next_write(claim: &ResourceClaim, given: Option<&AllocationResult>, user: Res
 impl DynamicResources {
     /// Chooses devices for claims that have none: from now on others must do without them.
     fn give(&self, pod: &PodInfo, node: &NodeInfo, cluster: &Cache) -> Result<(), String> {
-        let needs = Needs::new(&self.selectors, pod, cluster)?;
+        let needs = Needs::new(self, pod, cluster)?;
         let found = needs.choose(node).map_err(|refusal| needs.reasons(refusal.code).join(", "))?;
         let found = found.into_iter().map(|(claim, result)| (claim, pod.uid.clone(), result));
         cluster.devices.pending.lock().extend(found);
@@ -242,7 +267,7 @@ impl Plugin for DynamicResources {
     }
 
     fn points(&self) -> Points {
-        Points::PRE_FILTER.and(Points::FILTER).and(Points::POST_FILTER).and(Points::RESERVE).and(Points::PRE_BIND)
+        Points::PRE_FILTER.and(Points::FILTER).and(Points::POST_FILTER).and(Points::SCORE).and(Points::RESERVE).and(Points::PRE_BIND)
     }
 
     fn waits_for(&self) -> Events {
@@ -261,7 +286,8 @@ impl Plugin for DynamicResources {
         if !needs_devices(pod, cluster) {
             return PreFilter::Skip;
         }
-        match Needs::new(&self.selectors, pod, cluster) {
+        self.ranks.lock().clear();
+        match Needs::new(self, pod, cluster) {
             Ok(needs) => PreFilter::Ask(Box::new(needs)),
             Err(cause) => PreFilter::Reject(Rejection::final_(cause)),
         }
@@ -289,6 +315,16 @@ impl Plugin for DynamicResources {
         let Some(claim) = claims.iter().filter(is_free).find(keeps_away) else { return nothing("still not schedulable") };
         let write = VolumeWrite::Allocation(Box::new(ResourceClaim { status: None, ..ResourceClaim::clone(claim) }));
         PostFilter::GiveBack { message: "deallocation of ResourceClaim completed".into(), write }
+    }
+
+    fn score(&self, pod: &PodInfo, nodes: &[u32], _cluster: &mut Cache, scores: &mut [i64]) -> bool {
+        // For a pod without claims the ranks are those of an earlier one.
+        let Some(ranks) = has_claims(pod).then(|| self.ranks.lock()).filter(|ranks| !ranks.is_empty()) else { return false };
+        for (score, place) in scores.iter_mut().zip(nodes) {
+            *score = ranks.get(place).copied().unwrap_or(0);
+        }
+        normalize(scores, false);
+        true
     }
 
     fn reserve(&self, pod: &PodInfo, node: &NodeInfo, cluster: &Cache) -> Result<(), Rejection> {

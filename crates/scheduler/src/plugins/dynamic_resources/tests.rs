@@ -186,3 +186,26 @@ fn devices_that_keep_a_pod_away_are_given_back() {
         assert_eq!((no_fit.writes.len(), no_fit.writes.iter().all(freed)), (wanted, true), "{}", no_fit.message);
     }
 }
+
+/// Node `a` has one GPU, `b` has two.
+#[test]
+fn nodes_with_earlier_alternatives_score_higher() {
+    let (plugin, mut cluster) = (DynamicResources::default(), cluster());
+    let slice = json!({"metadata": {"name": "t"}, "spec": {"driver": "d.example.com", "nodeName": "b",
+        "devices": [{"name": "gpu-0"}, {"name": "gpu-1"}], "pool": {"name": "b", "generation": 1, "resourceSliceCount": 1}}});
+    cluster.devices.slices.changed(&added(slice));
+    let some = |name: &str, count: i64| json!({"name": name, "deviceClassName": "gpu", "count": count});
+    let request = json!({"name": "gpu", "firstAvailable": [some("pair", 2), some("single", 1)]});
+    let claim = json!({"metadata": {"name": "either", "namespace": "n", "uid": "either"}, "spec": {"devices": {"requests": [request]}}});
+    cluster.devices.claims.changed(&added(claim));
+    let mut scores_of = |claims: Value| {
+        let (pod, mut scores) = (pod("p", claims), [0; 2]);
+        if let PreFilter::Ask(filter) = plugin.pre_filter(&pod, &mut cluster) {
+            assert!([NodeInfo::new("a", 0), NodeInfo::new("b", 1)].iter().all(|node| filter.test(node, &cluster).is_ok()));
+        }
+        plugin.score(&pod, &[0, 1], &mut cluster, &mut scores).then_some(scores)
+    };
+    assert_eq!(scores_of(json!([{"name": "gpu", "resourceClaimName": "either"}])), Some([87, 100]));
+    assert_eq!(scores_of(json!([])), None);
+    assert_eq!(scores_of(json!([{"name": "gpu", "resourceClaimName": "one"}])), None);
+}
