@@ -105,3 +105,28 @@ fn a_pod_goes_where_its_features_are_declared() {
     placer.node_changed(&Delta::Updated { old: node("9"), new: Arc::new(able) });
     assert!(is_placed(&mut placer));
 }
+
+#[test]
+fn a_device_that_was_promised_in_vain_is_for_others() {
+    fn made<K: serde::de::DeserializeOwned>(object: Value) -> Arc<K> {
+        Arc::new(serde_json::from_value(object).unwrap())
+    }
+    let mut placer = placer("9");
+    let devices = &mut placer.cluster.devices;
+    let pool = json!({ "name": "a", "generation": 1, "resourceSliceCount": 1 });
+    let spec = json!({ "driver": "d.example.com", "nodeName": "a", "pool": pool, "devices": [{ "name": "gpu-0" }] });
+    devices.slices.changed(&Delta::Added(made(json!({ "metadata": { "name": "s" }, "spec": spec }))));
+    devices.classes.changed(&Delta::Added(made(json!({ "metadata": { "name": "gpu" }, "spec": {} }))));
+    let [first, second] = ["first", "second"].map(|name| {
+        let named = |uid: &str| json!({ "name": name, "namespace": "n", "uid": uid });
+        let spec = json!({ "devices": { "requests": [{ "name": "r", "exactly": { "deviceClassName": "gpu" } }] } });
+        devices.claims.changed(&Delta::Added(made(json!({ "metadata": named(&format!("claim-{name}")), "spec": spec }))));
+        let spec = json!({ "containers": [], "resourceClaims": [{ "name": "gpu", "resourceClaimName": name }] });
+        made::<KnownPod>(json!({ "metadata": named(name), "spec": spec }))
+    });
+    placer.pod_changed(&Delta::Added(first.clone()));
+    assert!(is_placed(&mut placer));
+    assert!(is_refused(&mut placer, second));
+    placer.pod_changed(&Delta::Deleted(first));
+    assert!(is_placed(&mut placer));
+}

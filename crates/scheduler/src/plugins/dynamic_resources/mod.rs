@@ -271,12 +271,14 @@ impl Plugin for DynamicResources {
     }
 
     fn waits_for(&self) -> Events {
-        Events::NODES.and(Events::VOLUMES)
+        Events::NODES.and(Events::VOLUMES).and(Events::POD_LEFT)
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, _pod: &PodInfo) -> bool {
         match event {
             ClusterEvent::NodeAdded(_) | ClusterEvent::VolumesChanged => true,
+            // It was never bound: devices that it was promised are free again, and no claim changes to tell of it.
+            ClusterEvent::PodLeft(gone) => gone.node_name().is_none() && (has_claims(gone) || !gone.requests.extended.is_empty()),
             ClusterEvent::NodeUpdated { old, new } => old.metadata.labels != new.metadata.labels,
             _ => false,
         }
