@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::config::ConfigFile;
+use crate::framework::{Permit, Plugin, Points};
 
 fn node(pods: &str) -> Arc<Node> {
     let node = json!({ "metadata": { "name": "a" }, "status": { "allocatable": { "cpu": "4", "memory": "8Gi", "pods": pods } } });
@@ -129,4 +130,53 @@ fn a_device_that_was_promised_in_vain_is_for_others() {
     assert!(is_refused(&mut placer, second));
     placer.pod_changed(&Delta::Deleted(first));
     assert!(is_placed(&mut placer));
+}
+
+/// Has every pod wait in Permit.
+struct Holds;
+
+impl Plugin for Holds {
+    fn name(&self) -> &'static str {
+        "Holds"
+    }
+
+    fn points(&self) -> Points {
+        Points::PERMIT
+    }
+
+    fn permit(&self, _pod: &PodInfo, _node: &str, _cluster: &Cache) -> Permit {
+        Permit::Wait(Duration::from_secs(600))
+    }
+}
+
+#[test]
+fn a_victim_that_waits_in_permit_goes_back_to_the_queue() {
+    let mut profile = ConfigFile::default().profiles(&Features::default()).unwrap().remove(0);
+    profile.stages.permit.push(profile.plugins.len());
+    profile.plugins.push(Box::new(Holds));
+    let mut placer = placer("9");
+    placer.rules = Rules::new(vec![profile], false);
+    placer.pod_changed(&Delta::Added(pod("victim", "4", None, json!({}))));
+    assert!(next(&mut placer).is_none() && placer.cluster.is_placed("victim"));
+    assert!(is_refused(&mut placer, pod("new", "1", None, json!({}))));
+    assert!(placer.call_off("victim"));
+    assert!(placer.waiting.is_empty() && !placer.cluster.is_placed("victim"));
+    // Both are tried again without another event.
+    let pending = placer.queue.pending();
+    assert_eq!((pending.active + pending.backoff, pending.unschedulable), (2, 0));
+}
+
+#[test]
+fn a_victim_is_called_off_only_while_it_waits_for_its_volumes() {
+    let mut placer = placer("9");
+    placer.pod_changed(&Delta::Added(pod("victim", "4", None, json!({}))));
+    let (queued, _) = next(&mut placer).unwrap();
+    // Its binding may be on the way.
+    assert!(!placer.call_off("victim"));
+    placer.preparing.insert("victim".into());
+    assert!(placer.call_off("victim"));
+    // The task that waits for the volumes sees that, and it is the one to give the node up.
+    assert!(placer.preparing.is_empty() && placer.cluster.is_placed("victim"));
+    placer.undo(&queued, "a", true);
+    assert!(!placer.cluster.is_placed("victim") && is_placed(&mut placer));
 }
