@@ -269,12 +269,7 @@ impl<'a> FieldManager<'a> {
         let mut entry = self.entry(self.manager, Operation::Apply, applied);
         let last = entries.iter().position(|known| known.is_same(&entry)).map(|at| entries.remove(at));
         let before = last.as_ref().map(Manager::set).unwrap_or_default();
-        let object = if before.is_empty() {
-            merged
-        } else {
-            let others: Vec<Set> = entries.iter().filter(|known| known.operation == Operation::Apply).map(Manager::set).collect();
-            self.prune(merged, others.iter().chain([applied]), &before)
-        };
+        let object = if before.is_empty() { merged } else { self.prune(&merged, config, &entries, &before) };
         let Comparison { added: mut changed, modified, removed } = self.compare(live, &object);
         changed.union(modified);
         let conflicts = conflicts(&entries, &changed);
@@ -290,23 +285,17 @@ impl<'a> FieldManager<'a> {
         Ok((object, entries))
     }
 
-    /// Drops what this manager applied before and no longer does, unless another applier has it or it was never only this manager's.
-    fn prune<'s>(&self, merged: Value, appliers: impl Iterator<Item = &'s Set>, last: &Set) -> Value {
+    /// Drops what this manager applied before and no longer does, unless another manager has it, by apply or by update.
+    fn prune(&self, merged: &Value, config: &Value, others: &[Manager<'_>], last: &Set) -> Value {
         let named = |set: &Set| walk::with_named_fields(self.schema, set);
         let fields = |value: &Value| named(&walk::field_set_of_stored(self.schema, value));
-        let last = named(last);
-        let all = fields(&merged);
-        let mut kept = walk::remove(self.schema, &merged, &last).map(|rest| fields(&rest)).unwrap_or_default();
-        for applied in appliers {
-            kept.union(named(applied));
+        let mut gone = fields(merged).intersection(&named(last));
+        // With the name, which nobody owns: else all of `metadata` would go with its last label.
+        gone.subtract(&fields(config));
+        for other in others {
+            gone.subtract(&named(&other.set()));
         }
-        let mut unowned = all.clone();
-        unowned.subtract(&kept);
-        let with_owned = walk::remove(self.schema, &merged, &unowned).map(|rest| fields(&rest)).unwrap_or_default();
-        let mut gone = all;
-        gone.subtract(&with_owned);
-        let gone = gone.intersection(&last);
-        walk::remove(self.schema, &merged, &gone).unwrap_or_else(|| Value::Object(Map::new()))
+        walk::remove(self.schema, merged, &gone).unwrap_or_else(|| Value::Object(Map::new()))
     }
 
     /// Whether an apply by kubectl conflicts only where its own client-side apply is the owner by the annotation.

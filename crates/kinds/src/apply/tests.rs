@@ -191,6 +191,28 @@ fn apply_creates_merges_and_removes() {
 }
 
 #[test]
+fn apply_prunes_nothing_that_an_updater_has() {
+    let config = deployment(json!({"metadata": {"annotations": {"own": "1"}}, "spec": {"replicas": 3}}));
+    let first = manager("ci", 0).apply(None, &config, false).unwrap();
+    let mut second = first.clone();
+    second["metadata"]["annotations"]["other"] = "2".into();
+    second["spec"]["replicas"] = 5.into();
+    track(&manager("hpa", 1), Some(&first), &mut second);
+    let shared = manager("ci", 2).apply(Some(&second), &deployment(json!({"spec": {"replicas": 5}})), false).unwrap();
+    assert_eq!(shared["metadata"]["annotations"], json!({"other": "2"}));
+    let left = manager("ci", 3).apply(Some(&shared), &deployment(json!({})), false).unwrap();
+    assert_eq!(left["spec"], json!({"replicas": 5}));
+}
+
+#[test]
+fn metadata_outlives_the_last_applied_label() {
+    let mut first = manager("ci", 0).apply(None, &deployment(json!({"metadata": {"labels": {"a": "1"}}})), false).unwrap();
+    first["metadata"]["uid"] = "u".into();
+    let second = manager("ci", 1).apply(Some(&first), &deployment(json!({})), false).unwrap();
+    assert_eq!(second["metadata"], json!({"name": "web", "uid": "u"}));
+}
+
+#[test]
 fn conflicts_name_the_owner_and_force_takes_over() {
     let config = |replicas: i64| deployment(json!({"spec": {"replicas": replicas}}));
     let first = manager("ci", 0).apply(None, &config(3), false).unwrap();
