@@ -213,6 +213,23 @@ fn metadata_outlives_the_last_applied_label() {
 }
 
 #[test]
+fn null_takes_only_the_appliers_own_entries() {
+    let config = |annotations: Value, finalizers: Value, env: Value, args: Value| {
+        deployment(json!({"metadata": {"annotations": annotations, "finalizers": finalizers},
+            "spec": {"template": {"spec": {"containers": [{"name": "c", "env": env, "args": args}]}}}}))
+    };
+    let of = |name: &str| config(json!({name: "1"}), json!([name]), json!([{"name": name}]), json!(["x"]));
+    let first = manager("a", 0).apply(None, &of("a"), false).unwrap();
+    let both = manager("b", 1).apply(Some(&first), &of("b"), false).unwrap();
+    let mut rest = manager("a", 2).apply(Some(&both), &config(Value::Null, Value::Null, Value::Null, json!(["x"])), false).unwrap();
+    take_listed(&mut rest);
+    assert_eq!(rest, of("b"));
+    let nulls = config(Value::Null, Value::Null, Value::Null, Value::Null);
+    let error = manager("a", 2).apply(Some(&both), &nulls, false).unwrap_err();
+    assert!(error.to_string().ends_with(".args"), "an atomic list is set as a whole: {error}");
+}
+
+#[test]
 fn conflicts_name_the_owner_and_force_takes_over() {
     let config = |replicas: i64| deployment(json!({"spec": {"replicas": replicas}}));
     let first = manager("ci", 0).apply(None, &config(3), false).unwrap();

@@ -317,6 +317,8 @@ pub fn merge(schema: Schema<'_>, live: Option<&Value>, config: &Value) -> Value 
             Value::Object(merged)
         }
         (Way::List(keys), Value::Array(live), Value::Array(config)) => Value::Array(merge_lists(schema, keys, live, config)),
+        // Templates render null for no entries. Those that are there may be others'; pruning takes the applier's own.
+        (Way::Object | Way::List(_), _, Value::Null) if !is_empty(Some(live)) => live.clone(),
         _ => config.clone(),
     }
 }
