@@ -180,7 +180,7 @@ pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
             resources(pod.init_containers.as_deref_mut().unwrap_or_default(), before.init_containers.as_deref().unwrap_or_default());
         }
         if pod != before.template.spec {
-            errors.invalid(&path.child("template.spec"), &shown(&spec.template.spec), crate::validation::IMMUTABLE);
+            errors.invalid(&path.child("template.spec"), &codec::Codec::encode_value(&spec.template)["spec"], crate::validation::IMMUTABLE);
         }
     } else if spec.template != before.template {
         errors.invalid(&path.child("template"), &codec::Codec::encode_value(&spec.template), crate::validation::IMMUTABLE);
