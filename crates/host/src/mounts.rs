@@ -55,16 +55,29 @@ pub fn unmount(path: &Path) -> io::Result<()> {
     }
 }
 
+/// The path as mountinfo spells it, without links. Its last part is not looked at: that may be the mount of a server that is gone.
+fn resolved(path: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return path.canonicalize() };
+    match parent.canonicalize() {
+        Ok(parent) => Ok(parent.join(name)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(path),
+        Err(error) => Err(failed("resolve", parent, error)),
+    }
+}
+
 /// Every mount point at or below `root`, the deepest first.
 pub fn below(root: &Path) -> io::Result<Vec<PathBuf>> {
+    let root = resolved(root)?;
     let text = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let mut out: Vec<PathBuf> = mount_points(&text).filter(|path| path.starts_with(root)).collect();
+    let mut out: Vec<PathBuf> = mount_points(&text).filter(|path| path.starts_with(&root)).collect();
     out.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
     Ok(out)
 }
 
 /// Whether something is mounted exactly at `path`.
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {
+    let path = resolved(path)?;
     let text = std::fs::read_to_string("/proc/self/mountinfo")?;
     Ok(mount_points(&text).any(|mounted| mounted == path))
 }

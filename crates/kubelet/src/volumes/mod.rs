@@ -14,6 +14,7 @@ pub mod tokens;
 pub mod trust;
 
 use std::collections::HashMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -281,33 +282,63 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
 /// Unmounts and removes all volumes of a pod, known or not.
 pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
     csi::tear_down(context, pod_uid).await?;
-    let folder = paths::pod(&context.settings.root_dir, pod_uid);
-    let exports = paths::volume(&context.settings.root_dir, pod_uid, nfs::PLUGIN, "");
-    let done = tokio::task::spawn_blocking(move || {
-        // A mount point may hide another one: look again until nothing is mounted.
-        for _ in 0..8 {
-            let mounts = host::mounts::below(&folder)?;
-            if mounts.is_empty() {
-                break;
-            }
-            for mount in mounts {
-                host::mounts::unmount(&mount)?;
-            }
-        }
-        if !host::mounts::below(&folder)?.is_empty() {
-            return Err(std::io::Error::other(format!("{} still has mounts", folder.display())));
-        }
-        // A mount that was begun long ago may come through at this moment: only an empty folder goes, and with it the place for that mount.
-        for export in std::fs::read_dir(exports).into_iter().flatten() {
-            std::fs::remove_dir(export?.path())?;
-        }
-        for part in ["volume-subpaths", "volumes"] {
-            match std::fs::remove_dir_all(folder.join(part)) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
-    });
-    done.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
+    crate::beside(move || remove_subpaths(&root, &uid).and_then(|()| remove_volumes(&root, &uid))).await.map_err(|error| error.to_string())
 }
+
+fn unmount_all(folder: &Path) -> io::Result<()> {
+    // A mount point may hide another one: look again until nothing is mounted.
+    for _ in 0..9 {
+        let mounts = host::mounts::below(folder)?;
+        if mounts.is_empty() {
+            return Ok(());
+        }
+        for mount in mounts {
+            host::mounts::unmount(&mount)?;
+        }
+    }
+    Err(io::Error::other(format!("{} still has mounts", folder.display())))
+}
+
+fn remove_subpaths(root: &Path, pod_uid: &str) -> io::Result<()> {
+    let folder = paths::subpaths(root, pod_uid);
+    unmount_all(&folder)?;
+    // By volume, container and number. What is in one of those is a user's, shown by a bind that was not found.
+    remove_levels(&folder, 3)
+}
+
+/// Removes a folder and so many levels below it; a folder of the last level must be empty.
+fn remove_levels(folder: &Path, levels: u8) -> io::Result<()> {
+    if levels > 0 {
+        for entry in std::fs::read_dir(folder).into_iter().flatten() {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                remove_levels(&entry.path(), levels - 1)?;
+            } else {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+    }
+    gone(folder, std::fs::remove_dir(folder))
+}
+
+fn remove_volumes(root: &Path, pod_uid: &str) -> io::Result<()> {
+    let folder = paths::pod(root, pod_uid);
+    let volumes = folder.join("volumes");
+    // By their own name too, in case the pod's folder is a link.
+    unmount_all(&volumes)?;
+    unmount_all(&folder)?;
+    // A mount that was begun long ago may come through at this moment: only an empty folder goes, and with it the place for that mount.
+    remove_levels(&paths::volume(root, pod_uid, nfs::PLUGIN, ""), 1)?;
+    gone(&volumes, std::fs::remove_dir_all(&volumes))
+}
+
+fn gone(folder: &Path, removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::other(format!("removing {}: {error}", folder.display()))),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! Volumes on real mounts. Needs root.
+
+use super::*;
+
+/// A folder that leaves no mounts behind.
+struct Scratch(tempfile::TempDir);
+
+impl Scratch {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn folder(&self, name: &str) -> PathBuf {
+        let path = self.0.path().join(name);
+        std::fs::create_dir_all(&path).unwrap();
+        path
+    }
+
+    /// Binds a user's folder as a subPath of the pod `u`; gives the user's file and the bind.
+    fn bind_subpath(&self, root: &Path) -> (PathBuf, PathBuf) {
+        let file = self.folder("user/sub").join("file");
+        std::fs::write(&file, "").unwrap();
+        (file, subpath::prepare(&self.folder("user"), "sub", &paths::subpaths(root, "u").join("v/c/0")).unwrap())
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        drop(self.0.path().canonicalize().and_then(|path| unmount_all(&path)));
+    }
+}
+
+#[test]
+fn mounts_are_found_behind_a_link() {
+    let scratch = Scratch::new();
+    let root = scratch.0.path().join("link");
+    std::os::unix::fs::symlink(scratch.folder("real"), &root).unwrap();
+    let (file, bind) = scratch.bind_subpath(&root);
+    assert!(host::mounts::is_mount_point(&bind).unwrap());
+    assert_eq!(host::mounts::below(&paths::pod(&root, "u")).unwrap().len(), 1);
+    // The second time nothing is there.
+    for _ in 0..2 {
+        remove_subpaths(&root, "u").unwrap();
+        remove_volumes(&root, "u").unwrap();
+    }
+    assert!(file.exists() && !paths::subpaths(&root, "u").exists());
+}
+
+#[test]
+fn what_is_in_a_subpath_is_never_removed() {
+    let scratch = Scratch::new();
+    let file = scratch.folder("pods/u/volume-subpaths/v/c/0").join("file");
+    std::fs::write(&file, "").unwrap();
+    assert!(remove_subpaths(scratch.0.path(), "u").is_err());
+    assert!(file.exists());
+}
