@@ -281,9 +281,18 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
 
 /// Unmounts and removes all volumes of a pod, known or not.
 pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
-    csi::tear_down(context, pod_uid).await?;
-    let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
-    crate::beside(move || remove_subpaths(&root, &uid).and_then(|()| remove_volumes(&root, &uid))).await.map_err(|error| error.to_string())
+    take_down(&context.settings.root_dir, pod_uid, csi::tear_down(context, pod_uid)).await
+}
+
+async fn take_down(root: &Path, pod_uid: &str, drivers: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    let step = |remove: fn(&Path, &str) -> io::Result<()>| {
+        let (root, uid) = (root.to_owned(), pod_uid.to_owned());
+        crate::beside(move || remove(&root, &uid).map_err(|error| error.to_string()))
+    };
+    // A bind keeps the device busy that a driver wants to release.
+    step(remove_subpaths).await?;
+    drivers.await?;
+    step(remove_volumes).await
 }
 
 fn unmount_all(folder: &Path) -> io::Result<()> {

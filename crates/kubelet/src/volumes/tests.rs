@@ -54,3 +54,13 @@ fn what_is_in_a_subpath_is_never_removed() {
     assert!(remove_subpaths(scratch.0.path(), "u").is_err());
     assert!(file.exists());
 }
+
+#[tokio::test]
+async fn subpaths_go_before_drivers_are_asked() {
+    let scratch = Scratch::new();
+    let root = scratch.folder("root");
+    let (file, bind) = scratch.bind_subpath(&root);
+    let driver = async { if host::mounts::is_mount_point(&bind).unwrap() { Err("busy".to_owned()) } else { Ok(()) } };
+    assert_eq!(take_down(&root, "u", driver).await, Ok(()));
+    assert!(file.exists());
+}
