@@ -26,6 +26,7 @@ use crate::csi;
 use crate::meters::Meters;
 use crate::paths;
 use crate::pod::{spec, uid};
+use owner::Refusal;
 use payload::Payload;
 
 /// A volume that did not come up.
@@ -237,7 +238,7 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
             let path = paths::volume(root, pod_uid, "kubernetes.io/empty-dir", name);
             empty_dir::set_up(&path, memory, size_bytes).map_err(|error| error.to_string())?;
             let ready = paths::volume_ready(root, pod_uid, "kubernetes.io/empty-dir", name);
-            owner::set_group_once(&path, fs_group, on_mismatch, &ready).map_err(|error| error.to_string())?;
+            owner::set_group_once(&path, fs_group, on_mismatch, Refusal::Fails, &ready).map_err(|error| error.to_string())?;
             Ok(MountedVolume { path, read_only: false, relabel: true })
         }
         Job::HostPath { path, kind, read_only } => {
@@ -248,7 +249,7 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
             host_path::check(&path, "Directory")?;
             if !read_only {
                 let ready = paths::volume_ready(root, pod_uid, "kubernetes.io/local-volume", name);
-                owner::set_group_once(&path, fs_group, on_mismatch, &ready).map_err(|error| error.to_string())?;
+                owner::set_group_once(&path, fs_group, on_mismatch, Refusal::IsLogged, &ready).map_err(|error| error.to_string())?;
             }
             Ok(MountedVolume { path, read_only, relabel: true })
         }
@@ -259,7 +260,7 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
         Job::Published(volume) => {
             if volume.needs_group {
                 let ready = paths::volume_ready(root, pod_uid, csi::PLUGIN, name);
-                owner::set_group_once(&volume.path, fs_group, on_mismatch, &ready).map_err(|error| error.to_string())?;
+                owner::set_group_once(&volume.path, fs_group, on_mismatch, Refusal::IsLogged, &ready).map_err(|error| error.to_string())?;
             }
             Ok(MountedVolume { path: volume.path, read_only: volume.read_only, relabel: !volume.is_labelled })
         }

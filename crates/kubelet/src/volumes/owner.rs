@@ -4,12 +4,20 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
+/// What follows when a file cannot be given to the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    Fails,
+    /// Storage of others may squash root or have folders that are read-only, and serves the pod all the same.
+    IsLogged,
+}
+
 /// As `set_group`, but only until the file `ready` tells that it was done: what the pod changes later is its own affair.
-pub fn set_group_once(root: &Path, group: Option<i64>, on_mismatch: bool, ready: &Path) -> io::Result<()> {
+pub fn set_group_once(root: &Path, group: Option<i64>, on_mismatch: bool, refusal: Refusal, ready: &Path) -> io::Result<()> {
     if group.is_none() || ready.exists() {
         return Ok(());
     }
-    set_group(root, group, on_mismatch)?;
+    set_group(root, group, on_mismatch, refusal)?;
     if let Some(folder) = ready.parent() {
         std::fs::create_dir_all(folder)?;
     }
@@ -17,7 +25,7 @@ pub fn set_group_once(root: &Path, group: Option<i64>, on_mismatch: bool, ready:
 }
 
 /// Sets the group and its rights on everything below `root`. `on_mismatch`: only when the root has other ones.
-fn set_group(root: &Path, group: Option<i64>, on_mismatch: bool) -> io::Result<()> {
+fn set_group(root: &Path, group: Option<i64>, on_mismatch: bool, refusal: Refusal) -> io::Result<()> {
     let Some(group) = group_id(group) else { return Ok(()) };
     if on_mismatch {
         let meta = std::fs::symlink_metadata(root)?;
@@ -25,7 +33,13 @@ fn set_group(root: &Path, group: Option<i64>, on_mismatch: bool) -> io::Result<(
             return Ok(());
         }
     }
-    give(root, group, Rights::ReadWrite)
+    match (refusal, give(root, group, Rights::ReadWrite)) {
+        (Refusal::IsLogged, Err(error)) => {
+            tracing::warn!(volume = %root.display(), %error, "not all of a volume can be given to the pod's group");
+            Ok(())
+        }
+        (_, given) => given,
+    }
 }
 
 pub fn group_id(group: Option<i64>) -> Option<u32> {
@@ -40,22 +54,24 @@ pub enum Rights {
     Read,
 }
 
-/// Gives everything below `path` to the group.
+/// Gives everything below `path` to the group. It goes on after an error, and tells the first.
 pub fn give(path: &Path, group: u32, rights: Rights) -> io::Result<()> {
-    if give_one(path, group, rights)? {
+    let mut given = give_one(path, group, rights);
+    if std::fs::symlink_metadata(path)?.is_dir() {
         for entry in std::fs::read_dir(path)? {
-            give(&entry?.path(), group, rights)?;
+            let below = entry.and_then(|entry| give(&entry.path(), group, rights));
+            given = given.and(below);
         }
     }
-    Ok(())
+    given
 }
 
-/// Gives one file or folder to the group; true for a folder.
-pub fn give_one(path: &Path, group: u32, rights: Rights) -> io::Result<bool> {
+/// Gives one file or folder to the group.
+pub fn give_one(path: &Path, group: u32, rights: Rights) -> io::Result<()> {
     let meta = std::fs::symlink_metadata(path)?;
     lchown(path, None, Some(group))?;
     if meta.file_type().is_symlink() {
-        return Ok(false);
+        return Ok(());
     }
     let added = match rights {
         Rights::ReadWrite if meta.is_dir() => 0o2770,
@@ -63,8 +79,7 @@ pub fn give_one(path: &Path, group: u32, rights: Rights) -> io::Result<bool> {
         Rights::Read if meta.is_dir() => 0o2550,
         Rights::Read => 0o440,
     };
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode((meta.mode() & 0o7777) | added))?;
-    Ok(meta.is_dir())
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode((meta.mode() & 0o7777) | added))
 }
 
 #[cfg(test)]
@@ -80,7 +95,7 @@ mod tests {
         let group = std::fs::metadata(&file).unwrap().gid();
         let mode_after = |mode: u32| {
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
-            set_group_once(&dir.path().join("volume"), Some(i64::from(group)), false, &ready).unwrap();
+            set_group_once(&dir.path().join("volume"), Some(i64::from(group)), false, Refusal::Fails, &ready).unwrap();
             std::fs::metadata(&file).unwrap().mode() & 0o777
         };
         assert_eq!(mode_after(0o600), 0o660);

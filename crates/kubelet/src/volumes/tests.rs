@@ -1,5 +1,7 @@
 //! Volumes on real mounts. Needs root.
 
+use std::os::unix::fs::MetadataExt;
+
 use super::*;
 
 /// A folder that leaves no mounts behind.
@@ -63,4 +65,15 @@ async fn subpaths_go_before_drivers_are_asked() {
     let driver = async { if host::mounts::is_mount_point(&bind).unwrap() { Err("busy".to_owned()) } else { Ok(()) } };
     assert_eq!(take_down(&root, "u", driver).await, Ok(()));
     assert!(file.exists());
+}
+
+#[test]
+fn a_folder_that_refuses_the_group_keeps_no_pod_from_starting() {
+    let scratch = Scratch::new();
+    let (root, path, snapshot) = (scratch.folder("root"), scratch.folder("volume"), scratch.folder("volume/.snapshot"));
+    let others = ["volume/a", "volume/z"].map(|name| scratch.folder(name));
+    host::mounts::bind(std::fs::File::open(&snapshot).unwrap(), &snapshot, true).unwrap();
+    run(&root, "u", "v", Job::Local { path: path.clone(), read_only: false }, Some(4321), false).unwrap();
+    assert_eq!(others.map(|other| std::fs::metadata(other).unwrap().gid()), [4321, 4321]);
+    assert!(owner::set_group_once(&path, Some(4321), false, Refusal::Fails, &root.join("ready")).is_err());
 }
