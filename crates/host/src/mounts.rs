@@ -14,10 +14,18 @@ fn failed(what: &str, path: &Path, error: impl Into<io::Error>) -> io::Error {
 
 /// Mounts a tmpfs of at most `size_bytes` (`None`: half of the memory, the kernel's default).
 pub fn mount_tmpfs(path: &Path, size_bytes: Option<u64>) -> io::Result<()> {
-    let options = size_bytes.map(|bytes| format!("size={bytes}")).unwrap_or_default();
+    mount_memory("tmpfs", path, size_bytes.map(|bytes| format!("size={bytes}")).unwrap_or_default())
+}
+
+/// Mounts a file system of huge pages, each of `page_bytes`.
+pub fn mount_hugetlbfs(path: &Path, page_bytes: i64) -> io::Result<()> {
+    mount_memory("hugetlbfs", path, format!("pagesize={page_bytes}"))
+}
+
+fn mount_memory(kind: &str, path: &Path, options: String) -> io::Result<()> {
     let options = std::ffi::CString::new(options).expect("digits hold no NUL");
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
-    rustix::mount::mount("tmpfs", path, "tmpfs", flags, &*options).map_err(|error| failed("mount tmpfs on", path, error))
+    rustix::mount::mount(kind, path, kind, flags, &*options).map_err(|error| failed(&format!("mount {kind} on"), path, error))
 }
 
 /// Binds the open file or folder onto `target`, which must exist and be of the same kind.

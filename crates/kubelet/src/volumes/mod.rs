@@ -26,6 +26,7 @@ use crate::csi;
 use crate::meters::Meters;
 use crate::paths;
 use crate::pod::{spec, uid};
+use empty_dir::Medium;
 use owner::Refusal;
 use payload::Payload;
 
@@ -58,10 +59,7 @@ impl Mounted {
 
 /// What is to be done on disk for one volume.
 enum Job {
-    EmptyDir {
-        memory: bool,
-        size_bytes: Option<u64>,
-    },
+    EmptyDir(Medium),
     HostPath {
         path: PathBuf,
         kind: String,
@@ -192,7 +190,7 @@ async fn plan(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, Stri
 
 async fn source(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, String> {
     if let Some(source) = &volume.empty_dir {
-        return empty_dir::plan(source);
+        return empty_dir::plan(pod, source);
     }
     if let Some(source) = &volume.host_path {
         return Ok(Job::HostPath { path: PathBuf::from(&source.path), kind: source.type_.clone().unwrap_or_default(), read_only: false });
@@ -234,9 +232,9 @@ async fn source(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, St
 
 fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, on_mismatch: bool) -> Result<MountedVolume, String> {
     match job {
-        Job::EmptyDir { memory, size_bytes } => {
+        Job::EmptyDir(medium) => {
             let path = paths::volume(root, pod_uid, "kubernetes.io/empty-dir", name);
-            empty_dir::set_up(&path, memory, size_bytes).map_err(|error| error.to_string())?;
+            empty_dir::set_up(&path, medium).map_err(|error| error.to_string())?;
             let ready = paths::volume_ready(root, pod_uid, "kubernetes.io/empty-dir", name);
             owner::set_group_once(&path, fs_group, on_mismatch, Refusal::Fails, &ready).map_err(|error| error.to_string())?;
             Ok(MountedVolume { path, read_only: false, relabel: true })
@@ -273,7 +271,7 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
         Job::Csi(_) => Err("its driver was not asked for it".into()),
         Job::Files { plugin, memory, payload } => {
             let path = paths::volume(root, pod_uid, plugin, name);
-            empty_dir::set_up(&path, memory, None).map_err(|error| error.to_string())?;
+            empty_dir::set_up(&path, if memory { Medium::Memory(None) } else { Medium::Disk }).map_err(|error| error.to_string())?;
             atomic::write(&path, &payload::plain(payload), owner::group_id(fs_group)).map_err(|error| error.to_string())?;
             Ok(MountedVolume { path, read_only: true, relabel: true })
         }

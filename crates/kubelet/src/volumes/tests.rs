@@ -77,3 +77,27 @@ fn a_folder_that_refuses_the_group_keeps_no_pod_from_starting() {
     assert_eq!(others.map(|other| std::fs::metadata(other).unwrap().gid()), [4321, 4321]);
     assert!(owner::set_group_once(&path, Some(4321), false, Refusal::Fails, &root.join("ready")).is_err());
 }
+
+#[test]
+fn huge_pages_have_the_size_that_the_pod_asks_for() {
+    let job = |medium: &str, sizes: &[&str]| {
+        let container = |size: &&str| serde_json::json!({"name": "a", "resources": {"requests": {(format!("hugepages-{size}")): "2Gi"}}});
+        let containers: Vec<_> = sizes.iter().map(container).collect();
+        let pod: Pod = serde_json::from_value(serde_json::json!({"spec": {"containers": containers}})).unwrap();
+        empty_dir::plan(&pod, &serde_json::from_value(serde_json::json!({"medium": medium})).unwrap())
+    };
+    let size = |medium: &str, sizes: &[&str]| match job(medium, sizes) {
+        Ok(Job::EmptyDir(Medium::HugePages(bytes))) => Some(bytes >> 20),
+        _ => None,
+    };
+    assert_eq!(size("HugePages", &["2Mi", "2Mi"]), Some(2));
+    assert_eq!(size("HugePages-1Gi", &["2Mi", "1Gi"]), Some(1024));
+    assert_eq!([size("HugePages", &["2Mi", "1Gi"]), size("HugePages", &[])], [None, None]);
+    assert_eq!([size("HugePages-1Gi", &["2Mi"]), size("HugePages-x", &["2Mi"])], [None, None]);
+    // Not every kernel has them.
+    if crate::node::info::HUGE_PAGES.contains_key("2Mi") {
+        let scratch = Scratch::new();
+        let mounted = run(scratch.0.path(), "u", "v", job("HugePages", &["2Mi"]).unwrap(), None, false).unwrap();
+        assert_eq!(rustix::fs::statvfs(&mounted.path).unwrap().f_bsize, 2 << 20);
+    }
+}
