@@ -1,6 +1,7 @@
 //! The file systems that pods fill: the node's own, that of the images, that of the containers' writable layers. They may be one or three; the runtime says
 //! where it keeps things (pkg/kubelet/stats, HasDedicatedImageFs).
 
+use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -81,10 +82,12 @@ pub fn taken_by(folder: &Path) -> (u64, u64) {
     let Ok(device) = std::fs::symlink_metadata(folder).map(|meta| meta.dev()) else { return (0, 0) };
     let mut left = vec![folder.to_owned()];
     let (mut bytes, mut inodes) = (0, 0);
+    let mut linked = HashSet::new();
     while let Some(path) = left.pop() {
         // What goes while it is counted counts for nothing.
         let Ok(meta) = std::fs::symlink_metadata(&path) else { continue };
-        if meta.dev() != device {
+        // A file with several names takes its room once.
+        if meta.dev() != device || (!meta.is_dir() && meta.nlink() > 1 && !linked.insert(meta.ino())) {
             continue;
         }
         bytes += meta.blocks() * 512;
@@ -119,5 +122,14 @@ mod tests {
         assert_eq!(Disk::of(dir.path()).unwrap().device, Disk::of(&dir.path().join("a")).unwrap().device);
         assert_ne!(Disk::of(dir.path()).unwrap().device, Disk::of(Path::new("/proc")).unwrap().device);
         assert!(Disk::of(Path::new("/nonexistent")).unwrap_err().to_string().starts_with("/nonexistent: "));
+    }
+
+    #[test]
+    fn hard_links_count_once() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("a"), vec![1; 100_000]).unwrap();
+        std::fs::hard_link(dir.path().join("a"), dir.path().join("b")).unwrap();
+        let (bytes, inodes) = taken_by(dir.path());
+        assert!(bytes < 200_000 && inodes == 2, "{bytes} {inodes}");
     }
 }

@@ -12,12 +12,12 @@ use client::EventType;
 
 use crate::context::Context;
 use crate::disks::size_of;
-use crate::pod::resources::{limit, units};
+use crate::pod::resources::{is_critical, limit, sum, units};
 use crate::pod::status::Verdict;
 use crate::pod::worker::Shared;
-use crate::pod::{regular_containers, sandbox_config, spec, uid};
+use crate::pod::{init_containers, regular_containers, sandbox_config, spec, uid};
 use crate::pods::Workers;
-use crate::runtime::labels;
+use crate::runtime::{ContainerRecord, RuntimePod, labels};
 use crate::{beside, paths};
 
 /// How often pods with such limits are measured (upstream's monitoringInterval).
@@ -46,7 +46,7 @@ pub async fn run(context: Arc<Context>, workers: Workers) {
         let written = written(&context).await;
         for shared in pods {
             let pod = shared.pod();
-            let usage = measure(&context, &pod, &written).await;
+            let usage = measure(&context, &pod, &shared.runtime(), &written).await;
             let Some((signal, message)) = exceeded(&pod, &usage) else { continue };
             // One that is slow to end is found again.
             if shared.desired().verdict.is_none() {
@@ -67,9 +67,15 @@ fn disk_volumes(pod: &Pod) -> impl Iterator<Item = (&str, Option<&Quantity>)> {
     })
 }
 
+/// The node cannot do without a critical pod, and a static one would never come back.
 fn has_limits(pod: &Pod) -> bool {
-    disk_volumes(pod).any(|(_, size)| size.is_some())
-        || regular_containers(pod).iter().any(|container| limit(container, RESOURCE).is_some())
+    !is_critical(pod) && (disk_volumes(pod).any(|(_, size)| size.is_some()) || pod_limit(pod) > 0)
+}
+
+/// In bytes; 0 is none. Unlike with memory, a container without a limit does not lift the pod's.
+fn pod_limit(pod: &Pod) -> i64 {
+    let containers = sum(pod, |container| units(limit(container, RESOURCE)));
+    if containers == 0 { 0 } else { containers + units(spec(pod).overhead.as_ref().and_then(|overhead| overhead.get(RESOURCE))) }
 }
 
 /// What containers wrote to their own layers, by pod and container.
@@ -86,11 +92,13 @@ async fn written(context: &Context) -> HashMap<(String, String), u64> {
     stats.into_iter().filter_map(one).collect()
 }
 
-async fn measure(context: &Context, pod: &Pod, written: &HashMap<(String, String), u64>) -> Usage {
+async fn measure(context: &Context, pod: &Pod, runtime: &RuntimePod, written: &HashMap<(String, String), u64>) -> Usage {
     let logs = sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod);
     let of_volume = |name: &str| paths::volume(&context.settings.root_dir, uid(pod), "kubernetes.io/empty-dir", name);
     let volumes: Vec<(String, PathBuf)> = disk_volumes(pod).map(|(name, _)| (name.to_owned(), of_volume(name))).collect();
-    let containers = regular_containers(pod).iter().map(|container| {
+    // The pod's limit has no room for an init container that is over.
+    let init = init_containers(pod).iter().filter(|container| runtime.container(&container.name).is_some_and(ContainerRecord::is_running));
+    let containers = init.chain(regular_containers(pod)).map(|container| {
         let own = written.get(&(uid(pod).to_owned(), container.name.clone())).copied().unwrap_or(0);
         (container.name.clone(), own, logs.join(&container.name))
     });
@@ -112,7 +120,7 @@ fn exceeded(pod: &Pod, usage: &Usage) -> Option<(&'static str, String)> {
         }
     }
     let limits = regular_containers(pod).iter().filter_map(|container| Some((container, limit(container, RESOURCE)?)));
-    let whole: i64 = limits.clone().map(|(_, limit)| units(Some(limit))).sum();
+    let whole = pod_limit(pod);
     let used: u64 = usage.containers.values().chain(usage.volumes.values()).sum();
     if whole > 0 && i64::try_from(used).unwrap_or(i64::MAX) > whole {
         let message = format!("Pod ephemeral local storage usage exceeds the total limit of containers {}. ", short(whole));
@@ -164,5 +172,28 @@ mod tests {
         );
         let whole = "Pod ephemeral local storage usage exceeds the total limit of containers 4Ki. ";
         check(json!([{"name": "v", "emptyDir": {}}]), [Some("1Ki"), Some("3Ki")], [1, 1, 4096], Some(whole));
+    }
+
+    #[test]
+    fn critical_and_static_pods_stay() {
+        let limited = |priority: i32, source: &str| {
+            let pod = json!({"metadata": {"annotations": {(labels::CONFIG_SOURCE): source}},
+                "spec": {"priority": priority, "containers": [{"name": "a", "resources": {"limits": {RESOURCE: "1Ki"}}}]}});
+            has_limits(&serde_json::from_value(pod).unwrap())
+        };
+        assert_eq!([limited(0, "api"), limited(2_000_000_000, "api"), limited(0, "file")], [true, false, false]);
+    }
+
+    #[test]
+    fn sidecars_and_init_containers_add_to_the_pods_limit() {
+        let size = |size: &str| json!({"limits": {RESOURCE: size}});
+        for (policy, most) in [(Some("Always"), 4096), (None, 3072)] {
+            let spec = json!({"initContainers": [{"name": "i", "restartPolicy": policy, "resources": size("3Ki")}],
+                "containers": [{"name": "a", "resources": size("1Ki")}]});
+            let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+            let goes =
+                |used: u64| exceeded(&pod, &Usage { volumes: HashMap::from([("v".to_owned(), used)]), ..Usage::default() }).is_some();
+            assert_eq!([goes(most), goes(most + 1)], [false, true], "{policy:?}");
+        }
     }
 }

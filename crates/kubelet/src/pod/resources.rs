@@ -220,7 +220,8 @@ pub fn pod_limit_milli(pod: &Pod, name: &str) -> Option<i64> {
     all.all(|container| limit(container, name).is_some()).then(|| sum(pod, |container| millis(limit(container, name))) + overhead)
 }
 
-fn sum(pod: &Pod, value: impl Fn(&Container) -> i64) -> i64 {
+/// The most that the containers have of `value` at one time.
+pub fn sum(pod: &Pod, value: impl Fn(&Container) -> i64) -> i64 {
     let main: i64 = regular_containers(pod).iter().map(&value).sum();
     let (mut sidecars, mut peak) = (0, 0);
     for container in init_containers(pod) {
