@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::core::v1::{ConfigMap, Container, EnvFromSource, EnvVarSource, Pod, Secret, Service};
+use api::core::v1::{Container, EnvFromSource, EnvVarSource, Pod, Service};
 
 use super::downward::{Addresses, Allocatable, field, resource};
 use super::expand::expand;
 use super::{namespace, spec};
-use crate::objects::{ObjectError, Objects};
+use crate::objects::{Holder, ObjectError, Objects, Variables};
 use crate::volumes::Mounted;
 
 /// What of the node and its pod the environment may name.
@@ -48,7 +48,7 @@ impl Environment {
 pub async fn make(pod: &Pod, container: &Container, context: &EnvContext<'_>) -> Result<Environment, String> {
     let links = spec(pod).enable_service_links.unwrap_or(true);
     let service_env = service_variables(context.services, namespace(pod), links);
-    let mut maker = Maker { pod, container, context, config_maps: BTreeMap::new(), secrets: BTreeMap::new(), out: Environment::default() };
+    let mut maker = Maker { pod, container, context, read: BTreeMap::new(), out: Environment::default() };
     for source in container.env_from.as_deref().unwrap_or_default() {
         maker.all_of(source).await?;
     }
@@ -78,47 +78,36 @@ struct Maker<'a> {
     pod: &'a Pod,
     container: &'a Container,
     context: &'a EnvContext<'a>,
-    config_maps: BTreeMap<String, ConfigMap>,
-    secrets: BTreeMap<String, Secret>,
+    read: BTreeMap<(Holder, String), Variables>,
     out: Environment,
 }
 
 impl Maker<'_> {
     /// `None` when it is optional and absent.
-    async fn config_map(&mut self, name: &str, optional: bool) -> Result<Option<&ConfigMap>, String> {
-        if !self.config_maps.contains_key(name) {
-            match self.context.objects.config_map(namespace(self.pod), name).await {
-                Ok(map) => self.config_maps.insert(name.to_owned(), map),
+    async fn variables(&mut self, holder: Holder, name: &str, optional: bool) -> Result<Option<&Variables>, String> {
+        let key = (holder, name.to_owned());
+        if !self.read.contains_key(&key) {
+            match self.context.objects.variables(self.pod, holder, name).await {
+                Ok(found) => self.read.insert(key.clone(), found),
                 Err(ObjectError::NotFound { .. }) if optional => return Ok(None),
                 Err(error) => return Err(error.to_string()),
             };
         }
-        Ok(self.config_maps.get(name))
-    }
-
-    async fn secret(&mut self, name: &str, optional: bool) -> Result<Option<&Secret>, String> {
-        if !self.secrets.contains_key(name) {
-            match self.context.objects.secret(namespace(self.pod), name).await {
-                Ok(secret) => self.secrets.insert(name.to_owned(), secret),
-                Err(ObjectError::NotFound { .. }) if optional => return Ok(None),
-                Err(error) => return Err(error.to_string()),
-            };
-        }
-        Ok(self.secrets.get(name))
+        Ok(self.read.get(&key))
     }
 
     async fn all_of(&mut self, source: &EnvFromSource) -> Result<(), String> {
         let prefix = source.prefix.clone().unwrap_or_default();
         let mut found = Vec::new();
         if let Some(reference) = &source.config_map_ref
-            && let Some(map) = self.config_map(&reference.name, reference.optional.unwrap_or(false)).await?
+            && let Some(map) = self.variables(Holder::ConfigMap, &reference.name, reference.optional.unwrap_or(false)).await?
         {
-            found.extend(map.data.iter().flatten().map(|(key, value)| (key.clone(), value.clone())));
+            found.extend(map.clone());
         }
         if let Some(reference) = &source.secret_ref
-            && let Some(secret) = self.secret(&reference.name, reference.optional.unwrap_or(false)).await?
+            && let Some(secret) = self.variables(Holder::Secret, &reference.name, reference.optional.unwrap_or(false)).await?
         {
-            found.extend(secret.data.iter().flatten().map(|(key, value)| (key.clone(), lossy(&value.0))));
+            found.extend(secret.clone());
         }
         for (key, value) in found {
             let name = format!("{prefix}{key}");
@@ -141,8 +130,8 @@ impl Maker<'_> {
         }
         if let Some(reference) = &source.config_map_key_ref {
             let optional = reference.optional.unwrap_or(false);
-            let Some(map) = self.config_map(&reference.name, optional).await? else { return Ok(None) };
-            let value = map.data.as_ref().and_then(|data| data.get(&reference.key)).cloned();
+            let Some(map) = self.variables(Holder::ConfigMap, &reference.name, optional).await? else { return Ok(None) };
+            let value = map.get(&reference.key).cloned();
             return match value {
                 None if !optional => Err(format!("couldn't find key {} in ConfigMap {ns}/{}", reference.key, reference.name)),
                 value => Ok(value),
@@ -150,8 +139,8 @@ impl Maker<'_> {
         }
         if let Some(reference) = &source.secret_key_ref {
             let optional = reference.optional.unwrap_or(false);
-            let Some(secret) = self.secret(&reference.name, optional).await? else { return Ok(None) };
-            let value = secret.data.as_ref().and_then(|data| data.get(&reference.key)).map(|bytes| lossy(&bytes.0));
+            let Some(secret) = self.variables(Holder::Secret, &reference.name, optional).await? else { return Ok(None) };
+            let value = secret.get(&reference.key).cloned();
             return match value {
                 None if !optional => Err(format!("couldn't find key {} in Secret {ns}/{}", reference.key, reference.name)),
                 value => Ok(value),
@@ -163,10 +152,6 @@ impl Maker<'_> {
         }
         Ok(Some(String::new()))
     }
-}
-
-fn lossy(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Since v1.34 any printable ASCII but `=` (RelaxedEnvironmentVariableValidation).

@@ -445,6 +445,7 @@ impl Worker {
             tracing::warn!(pod = described(pod), cause, "the pod's volumes cannot be taken down, trying again");
             return Next::Wait(SHORT_RETRY);
         }
+        self.context.objects.forget(uid(pod));
         self.context.tokens.forget(uid(pod));
         self.context.certificates.forget(uid(pod));
         self.context.cgroups.remove_pod(pod).await;
