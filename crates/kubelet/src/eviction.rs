@@ -21,6 +21,10 @@ use thresholds::{Crossed, Signal, Watch};
 
 /// How often the signals are read (upstream's monitoringInterval).
 const PERIOD: Duration = Duration::from_secs(10);
+/// How long an evicted pod may take to give back what it holds before the next is chosen (upstream's podCleanupTimeout).
+const CLEANUP: Duration = Duration::from_secs(30);
+/// So many seconds of its grace period are waited for besides, and no more: no signal is read meanwhile.
+const AWAITED_GRACE: i64 = 60;
 
 /// A pod that could be stopped, and what it uses of the short resource, in bytes.
 #[derive(Clone, Debug)]
@@ -75,6 +79,8 @@ impl Manager {
             *self.context.pressure.write() = self.watch.pressure(&settings.eviction, transition, now);
             if let Some(crossed) = crossed.first() {
                 self.relieve(*crossed).await;
+                // The runtime frees the room of layers a little after it has removed them.
+                ticks.reset();
             }
         }
     }
@@ -133,6 +139,10 @@ impl Manager {
         if let Some(shared) = self.workers.get(crate::pod::uid(&chosen.pod)) {
             self.context.cri.meters.evicted(signal);
             shared.stop_with(Verdict::new("Evicted", message).disrupted(), grace);
+            let ending = grace.unwrap_or_else(|| crate::pod::kill::pod_grace(&chosen.pod)).clamp(0, AWAITED_GRACE);
+            if !shared.cleared(CLEANUP + Duration::from_secs(ending.unsigned_abs())).await {
+                tracing::warn!(pod = crate::pod::described(&chosen.pod), "an evicted pod is not cleared away yet");
+            }
         }
     }
 

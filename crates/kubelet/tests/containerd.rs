@@ -334,3 +334,24 @@ async fn twenty_pods_at_once() {
         node.wait_gone(&format!("p{index}")).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_pod_leaves_only_its_status() {
+    let mut node = Node::start("evict").await;
+    let script = "echo words; dd if=/dev/zero of=/v/full bs=1024 count=2048; sleep 1000";
+    let container = json!({"name": "a", "command": ["sh", "-c", script], "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+    node.create_pod("full", json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {"sizeLimit": "1Mi"}}]}));
+    let ended = |status: &Value| status["containerStatuses"][0]["state"]["terminated"].clone();
+    let before = node.wait("full", "evicted", |status| status["reason"] == "Evicted" && ended(status).is_object()).await;
+    node.until("its log goes", || node.log("full", "a", 0).is_empty()).await;
+    assert_eq!(node.containerd.ctr(&["containers", "ls", "-q"]).trim(), "");
+    // The next kubelet has only the API's word for it.
+    node.tasks.stop();
+    node.tasks.join().await;
+    node.start_kubelet().await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let after = node.pod("full")["status"].clone();
+    assert_eq!((&after["reason"], ended(&after)), (&before["reason"], ended(&before)));
+    node.api.delete(&Node::pod_path("full"), 1);
+    node.wait_gone("full").await;
+}

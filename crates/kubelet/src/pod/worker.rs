@@ -95,6 +95,18 @@ impl Shared {
         self.runtime.read().clone()
     }
 
+    /// Waits until the pod's containers and files are removed; false when that takes longer than `limit`.
+    pub async fn cleared(&self, limit: Duration) -> bool {
+        let start = base::clock::monotonic();
+        while !self.runtime().containers.is_empty() {
+            if start.elapsed() >= limit {
+                return false;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        true
+    }
+
     /// Look again soon.
     pub fn wake(&self) {
         self.wake.notify_one();
@@ -456,7 +468,10 @@ impl Worker {
             tracing::warn!(pod = described(pod), error = crate::objects::api_text(&error), "the pod's end cannot be written, trying again");
             return Next::Wait(SHORT_RETRY);
         }
-        if !desired.removed && !deleted {
+        let stays = !desired.removed && !deleted;
+        // An evicted pod has to give back its layers and logs. How its containers ended is in the API by now.
+        let is_evicted = self.context.statuses.get(uid(pod)).is_some_and(|status| status.reason.as_deref() == Some("Evicted"));
+        if stays && !is_evicted {
             self.phase = Phase::Finished;
             return Next::Again;
         }
@@ -466,6 +481,11 @@ impl Worker {
         }
         let (context, of_pod) = (self.context.clone(), pod.clone());
         beside(move || remove_dirs(&context, &of_pod)).await;
+        *self.shared.runtime.write() = Arc::default();
+        if stays {
+            self.phase = Phase::Finished;
+            return Next::Again;
+        }
         self.context.statuses.forget(uid(pod));
         let of_pod = format!("pod_uid=\"{}\"", uid(pod));
         self.context.probe_totals.lock().retain(|labels, _| !labels.contains(&of_pod));
@@ -572,5 +592,18 @@ mod tests {
             json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0}, "spec": {"containers": []}}),
         ));
         assert!(urgent.has_changed().unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_a_pod_to_be_cleared_is_bounded() {
+        let (shared, limit) = (Shared::new(Arc::default(), false), Duration::from_secs(30));
+        let containers = vec![runtime::ContainerRecord::from_status(Default::default())];
+        *shared.runtime.write() = Arc::new(RuntimePod { sandboxes: vec![], containers });
+        assert!(!shared.cleared(limit).await);
+        let clear = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            *shared.runtime.write() = Arc::default();
+        };
+        assert!(tokio::join!(shared.cleared(limit), clear).0);
     }
 }
