@@ -216,4 +216,24 @@ mod tests {
         tokio::time::advance(Duration::from_secs(480)).await;
         assert_eq!(to_remove(&list, &used, &mut uses, base::clock::monotonic(), ages, 0).len(), 2, "nobody has used them for ten minutes");
     }
+
+    #[test]
+    fn a_dead_sandbox_stays_for_a_container_that_stays() {
+        let sandbox = |id: &str| {
+            let status = pb::PodSandboxStatus { id: id.into(), state: pb::PodSandboxState::SandboxNotready.into(), ..Default::default() };
+            crate::runtime::SandboxRecord::from_status(status, false)
+        };
+        let dead = |name: &str, sandbox: &str| ContainerRecord {
+            id: format!("{name}-{sandbox}"),
+            name: name.into(),
+            sandbox: sandbox.into(),
+            state: State::Exited,
+            ..ContainerRecord::from_status(Default::default())
+        };
+        let containers = vec![dead("a", "3"), dead("a", "2"), dead("done", "1")];
+        let pod = RuntimePod { sandboxes: ["3", "2", "1"].map(sandbox).into(), containers };
+        let (containers, sandboxes) = superfluous(&pod);
+        assert_eq!(containers.iter().map(|record| record.id.as_str()).collect::<Vec<_>>(), ["a-2"]);
+        assert_eq!(sandboxes, ["2"]);
+    }
 }

@@ -69,4 +69,12 @@ mod tests {
             assert_eq!(valid_path(path), valid, "{path}");
         }
     }
+
+    #[test]
+    fn plain_paths_lead_where_they_led() {
+        for (path, expected) in [("./a//b", "a/b"), ("a/./b/", "a/b"), ("/a", "/a"), ("a/../b", "a/../b"), (".a", ".a")] {
+            let file = File { bytes: vec![1], mode: 0o644, uid: None };
+            assert_eq!(plain(Payload::from([(path.to_owned(), file.clone())])), Payload::from([(expected.to_owned(), file)]));
+        }
+    }
 }

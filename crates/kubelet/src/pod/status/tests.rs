@@ -172,3 +172,11 @@ fn a_resized_pod_shows_what_its_container_really_has() {
     };
     assert_eq!(shown(Some(told)), json!({"requests": {"cpu": "1", "memory": "64Mi"}, "limits": {"cpu": "750m", "memory": "96Mi"}}));
 }
+
+#[test]
+fn a_pod_that_ends_before_it_ran_fails_unless_it_is_static() {
+    let mut pod = pod();
+    assert_eq!(status_of(&pod, vec![], &Reasons::new(), true).phase.as_deref(), Some("Failed"));
+    pod.metadata.annotations = Some([(crate::runtime::labels::CONFIG_SOURCE.to_owned(), "file".to_owned())].into());
+    assert_eq!(status_of(&pod, vec![], &Reasons::new(), true).phase.as_deref(), Some("Pending"));
+}
