@@ -4,7 +4,6 @@ use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use base::Order;
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::Value;
 
@@ -278,23 +277,15 @@ fn remove_folder(folder: &Path) -> Result<()> {
 
 /// Unmounts what is mounted below `folder`, deepest first.
 pub fn unmount_below(folder: &Path) -> Result<()> {
-    let table = std::fs::read_to_string("/proc/self/mountinfo").context("reading the mount table")?;
-    let mut points: Vec<PathBuf> = table
-        .lines()
-        .filter_map(|line| line.split(' ').nth(4))
-        .map(|field| PathBuf::from(unescape(field)))
-        .filter(|point| point.starts_with(folder) && point != folder)
-        .collect();
-    points.order_by_key(|point| std::cmp::Reverse(point.components().count()));
-    for point in points {
+    // The mount table knows no links, and what is deleted next would be deleted in the mounts that were missed.
+    let folder = match folder.canonicalize() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        real => real.with_context(|| format!("finding {}", folder.display()))?,
+    };
+    for point in host::mounts::below(&folder).context("reading the mount table")?.into_iter().filter(|point| *point != folder) {
         rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH).with_context(|| format!("unmounting {}", point.display()))?;
     }
     Ok(())
-}
-
-/// The mount table writes blanks, tabs, newlines and backslashes as `\ooo`.
-fn unescape(field: &str) -> String {
-    field.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
 #[cfg(test)]
@@ -311,6 +302,22 @@ mod tests {
         let read = |line: &str| <Line as clap::Parser>::parse_from(line.split(' ')).reset.configuration();
         assert_eq!(read("reset --cert-dir /srv/pki").unwrap().certificates_dir, "/srv/pki");
         assert!(read("reset --cert-dir pki").unwrap_err().to_string().contains("path is not absolute"));
+    }
+
+    #[test]
+    fn mounts_behind_a_link_are_unmounted() {
+        if !rustix::process::geteuid().is_root() {
+            return;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let (link, point) = (folder.path().join("link"), folder.path().join("real/volume"));
+        std::fs::create_dir_all(&point).unwrap();
+        std::os::unix::fs::symlink("real", &link).unwrap();
+        host::mounts::mount_tmpfs(&point, None).unwrap();
+        let done = unmount_below(&link);
+        let is_left = host::mounts::is_mount_point(&point);
+        host::mounts::unmount(&point).unwrap();
+        assert!(done.is_ok() && !is_left.unwrap(), "{done:?}");
     }
 
     #[test]
