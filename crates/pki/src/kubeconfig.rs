@@ -140,11 +140,13 @@ impl Kubeconfig {
     }
 
     pub fn from_yaml(text: &str) -> Result<Self> {
-        serde_saphyr::from_str(text).map_err(|e| Error::Kubeconfig(e.to_string()))
+        // As kubectl reads it, for which `yes` is true wherever it stands.
+        let value = yaml::value(text).map_err(|e| Error::Kubeconfig(e.to_string()))?;
+        yaml::leniently(&value).map_err(|e| Error::Kubeconfig(e.to_string()))
     }
 
     pub fn to_yaml(&self) -> Result<String> {
-        serde_saphyr::to_string(self).map_err(|e| Error::Kubeconfig(e.to_string()))
+        serde_json::to_value(self).map_err(|e| e.to_string()).and_then(|value| yaml::text(&value)).map_err(Error::Kubeconfig)
     }
 
     pub fn read(path: &Path) -> Result<Option<Self>> {
@@ -210,6 +212,19 @@ fn decode(data: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_kubectl_leaves_is_read() {
+        for empty in
+            ["", "# nothing\n", "apiVersion: v1\nclusters: null\ncontexts: null\ncurrent-context: \"\"\npreferences: {}\nusers: null\n"]
+        {
+            assert!(Kubeconfig::from_yaml(empty).unwrap().clusters.is_empty(), "{empty}");
+        }
+        let odd = "current-context: 2024\nusers:\n- {name: 'no', user: {exec: {env: null, provideClusterInfo: no, args: ['1.10']}}}\n";
+        let read = Kubeconfig::from_yaml(&Kubeconfig::from_yaml(odd).unwrap().to_yaml().unwrap()).unwrap();
+        assert_eq!((&*read.current_context, &*read.users[0].name), ("2024", "no"));
+        assert_eq!(read.users[0].user.rest["exec"], serde_json::json!({"env": null, "provideClusterInfo": false, "args": ["1.10"]}));
+    }
 
     #[test]
     fn written_and_read_again() {
