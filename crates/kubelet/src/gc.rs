@@ -162,8 +162,10 @@ fn to_remove(
 
 async fn look(context: &Context, wanted: u64) -> Result<Vec<(String, u64)>, crate::runtime::CriError> {
     let (list, containers) = tokio::try_join!(context.cri.list_images(), context.cri.list_containers(None))?;
-    let names =
-        containers.into_iter().flat_map(|container| [container.image_ref, container.image_id, container.image.unwrap_or_default().image]);
+    let names = containers.into_iter().flat_map(|container| {
+        let mounted = container.annotations.into_iter().filter(|(name, _)| name.starts_with(crate::runtime::labels::MOUNTED_IMAGE));
+        mounted.map(|(_, id)| id).chain([container.image_ref, container.image_id, container.image.unwrap_or_default().image])
+    });
     let mut used: HashSet<String> = names.filter(|name| !name.is_empty()).collect();
     // The pause image is in no container; runtimes that do not pin it would lose it.
     used.extend(list.iter().flat_map(|image| &image.repo_tags).filter(|tag| tag.contains("pause")).cloned());

@@ -72,10 +72,13 @@ fn has_limits(pod: &Pod) -> bool {
     !is_critical(pod) && (disk_volumes(pod).any(|(_, size)| size.is_some()) || pod_limit(pod) > 0)
 }
 
-/// In bytes; 0 is none. Unlike with memory, a container without a limit does not lift the pod's.
+/// In bytes; 0 is none. Unlike with memory, a container without a limit does not lift the pod's. That of an init container alone makes none.
 fn pod_limit(pod: &Pod) -> i64 {
-    let containers = sum(pod, |container| units(limit(container, RESOURCE)));
-    if containers == 0 { 0 } else { containers + units(spec(pod).overhead.as_ref().and_then(|overhead| overhead.get(RESOURCE))) }
+    let of = |container: &api::core::v1::Container| units(limit(container, RESOURCE));
+    if spec(pod).containers.iter().all(|container| of(container) == 0) {
+        return 0;
+    }
+    sum(pod, of) + units(spec(pod).overhead.as_ref().and_then(|overhead| overhead.get(RESOURCE)))
 }
 
 /// What containers wrote to their own layers, by pod and container.

@@ -113,7 +113,8 @@ fn sandbox_verdict(pod: &Pod, runtime: &RuntimePod) -> Result<String, u32> {
 
 fn plan_new_sandbox(pod: &Pod, runtime: &RuntimePod, attempt: u32) -> Plan {
     let mut plan = Plan { kill_pod: true, create_sandbox: Some(attempt), ..Plan::default() };
-    let never = regular_containers(pod).iter().all(|one| restart::policy(pod, one) == "Never" && one.restart_policy_rules.is_none());
+    let runs_once = |one: &Container| restart::policy(pod, one) == "Never" && one.restart_policy_rules.is_none();
+    let never = spec(pod).restart_policy.as_deref() == Some("Never") && regular_containers(pod).iter().all(runs_once);
     let ran = !runtime.containers.is_empty();
     if never && attempt != 0 && ran {
         // What ran may not run again, so a sandbox would stay empty.

@@ -17,7 +17,7 @@ use super::sandbox_config::{self, SandboxContext};
 use super::{Slot, described, hooks, kill, name, namespace, resolver, rounds, security, spec, uid, user_namespace};
 use crate::beside;
 use crate::context::Context;
-use crate::runtime::{RuntimePod, owner};
+use crate::runtime::{RuntimePod, labels, owner};
 use crate::volumes::Mounted;
 
 /// The sandbox a container is started in.
@@ -110,6 +110,7 @@ async fn try_container(
         let Some(source) = volume.and_then(|volume| volume.image.as_ref()) else { continue };
         let like = Container { image: source.reference.clone(), image_pull_policy: source.pull_policy.clone(), ..Container::default() };
         let image = context.images.ensure(context, pod, &like, field, place.sandbox_config).await?.id;
+        config.annotations.insert([labels::MOUNTED_IMAGE, &wanted.name].concat(), image.clone());
         mount.image = Some(pb::ImageSpec { image, user_specified_image: like.image.unwrap_or_default(), ..Default::default() });
     }
     let log_path = Path::new(&place.sandbox_config.log_directory).join(&config.log_path);

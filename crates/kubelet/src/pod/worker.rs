@@ -453,6 +453,9 @@ impl Worker {
             tracing::warn!(pod = described(pod), cause, "the devices of the pod's claims cannot be put away, trying again");
             return Next::Wait(SHORT_RETRY);
         }
+        if self.mounted.is_worked_on() {
+            return Next::Wait(Duration::from_millis(100));
+        }
         if let Err(cause) = crate::volumes::tear_down(&self.context, uid(pod)).await {
             tracing::warn!(pod = described(pod), cause, "the pod's volumes cannot be taken down, trying again");
             return Next::Wait(SHORT_RETRY);

@@ -19,6 +19,8 @@ pub const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
 pub const PORTS: &str = "io.kubernetes.container.ports";
 pub const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
 pub const DELETION_GRACE_PERIOD: &str = "io.kubernetes.pod.deletionGracePeriod";
+/// Begins an annotation for each image that a container mounts, whose value is the image's id.
+pub const MOUNTED_IMAGE: &str = "io.oxikube.container.image.";
 
 /// Where a pod comes from: `api`, `file` (annotation of static pods).
 pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";

@@ -49,11 +49,20 @@ pub struct MountedVolume {
 
 /// A pod's volumes by name.
 #[derive(Clone, Debug, Default)]
-pub struct Mounted(Arc<HashMap<String, MountedVolume>>);
+pub struct Mounted {
+    volumes: Arc<HashMap<String, MountedVolume>>,
+    /// Whoever works on them has a share of this.
+    users: Arc<()>,
+}
 
 impl Mounted {
     pub fn get(&self, name: &str) -> Option<&MountedVolume> {
-        self.0.get(name)
+        self.volumes.get(name)
+    }
+
+    /// A `set_up` that was given up goes on in its thread, and may still mount something.
+    pub fn is_worked_on(&self) -> bool {
+        Arc::strong_count(&self.users) > 1
     }
 }
 
@@ -105,7 +114,8 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
     if jobs.is_empty() {
         return Default::default();
     }
-    let (root, pod_uid, mut out) = (context.settings.root_dir.clone(), uid(pod).to_owned(), HashMap::clone(&before.0));
+    let (root, pod_uid, mut out) = (context.settings.root_dir.clone(), uid(pod).to_owned(), HashMap::clone(&before.volumes));
+    let users = before.users.clone();
     let fs_group = spec(pod).security_context.as_ref().and_then(|context| context.fs_group);
     let on_mismatch =
         spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref()) == Some("OnRootMismatch");
@@ -121,7 +131,7 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
                 Err(cause) => errors.push(VolumeError { volume: name, cause }),
             }
         }
-        (Mounted(Arc::new(out)), errors)
+        (Mounted { volumes: Arc::new(out), users }, errors)
     })
     .await
 }
@@ -142,6 +152,11 @@ impl Timer {
 /// Which of upstream's plugins serves the volume.
 pub fn plugin(context: &Context, pod: &Pod, volume: &Volume) -> &'static str {
     let is_claimed = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
+    // Not by looking at the mount itself, which does not return while its server is away.
+    let is_export = || {
+        let exports = std::fs::read_dir(paths::volume(&context.settings.root_dir, uid(pod), nfs::PLUGIN, ""));
+        exports.into_iter().flatten().flatten().any(|export| export.file_name() == *volume.name)
+    };
     match volume {
         Volume { empty_dir: Some(_), .. } => "kubernetes.io/empty-dir",
         Volume { host_path: Some(_), .. } => "kubernetes.io/host-path",
@@ -150,7 +165,7 @@ pub fn plugin(context: &Context, pod: &Pod, volume: &Volume) -> &'static str {
         Volume { downward_api: Some(_), .. } => "kubernetes.io/downward-api",
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
         Volume { image: Some(_), .. } => "kubernetes.io/image",
-        _ if volume.nfs.is_some() || paths::volume(&context.settings.root_dir, uid(pod), nfs::PLUGIN, &volume.name).exists() => nfs::PLUGIN,
+        _ if volume.nfs.is_some() || is_claimed && is_export() => nfs::PLUGIN,
         _ if is_claimed && !paths::volume(&context.settings.root_dir, uid(pod), csi::PLUGIN, &volume.name).exists() => {
             "kubernetes.io/local-volume"
         }

@@ -11,7 +11,7 @@ use super::super::images::Failure;
 use super::super::plan::{Known, Plan, plan};
 use super::super::start::{self, Place};
 use super::super::status::Verdict;
-use super::super::{Slot, container_at, described, kill, regular_containers, uid};
+use super::super::{Slot, container_at, described, kill, regular_containers, rounds, uid};
 use super::{Next, RETRY, SHORT_RETRY, Worker, ended_ms};
 use crate::runtime::{RuntimePod, State};
 use crate::{claims, cpus, devices, volumes};
@@ -24,10 +24,12 @@ impl Worker {
         if let Err(next) = self.prepare(pod).await {
             return next;
         }
-        if plan.create_sandbox.is_some_and(|attempt| attempt > 0) {
+        // A sandbox that has died keeps its address until it is stopped.
+        let replaces_sandbox = plan.create_sandbox.is_some_and(|attempt| attempt > 0);
+        if replaces_sandbox {
             self.context.event(pod, None, EventType::Normal, "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.");
         }
-        if plan.kill_pod && (runtime.has_running() || runtime.ready_sandbox().is_some()) {
+        if plan.kill_pod && (replaces_sandbox || runtime.has_running() || runtime.ready_sandbox().is_some()) {
             if let Err(cause) = kill::pod(&self.context, pod, runtime, kill::pod_grace(pod)).await {
                 self.context.event(pod, None, EventType::Warning, "FailedKillPod", format!("error killing pod: {cause}"));
                 return Next::Wait(SHORT_RETRY);
@@ -136,7 +138,9 @@ impl Worker {
             runtime.clone()
         } else {
             match self.inspect(pod).await {
-                Ok(runtime) => runtime,
+                // Its end has all of them begin again, which is another plan.
+                Ok(now) if rounds::current(pod, &now) != rounds::current(pod, runtime) => return Next::Again,
+                Ok(now) => now,
                 Err(next) => return next,
             }
         };
