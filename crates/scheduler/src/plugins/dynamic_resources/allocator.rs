@@ -115,7 +115,7 @@ impl Search<'_> {
             }
         }
         let mut way = Way { offers: &offers, choices: &choices, claims, taken: self.taken, chosen: Vec::new(), steps: 0, fault: None };
-        if !way.fill(0) {
+        if way.is_hopeless() || !way.fill(0) {
             return way.fault.map_or(Ok(None), Err);
         }
         Ok(Some((0..claims.len()).map(|claim| way.result(claim, node)).collect()))
@@ -222,6 +222,32 @@ impl Way<'_, '_> {
             let needs = places.iter().flat_map(|place| &self.offers.list[*place].counters).filter(|(other, _)| other == counter);
             self.offers.left.get(counter).is_some_and(|left| *left >= needs.map(|(_, amount)| *amount).sum())
         })
+    }
+
+    /// Counting shows it. The search would try every order of too few devices.
+    fn is_hopeless(&self) -> bool {
+        let (mut is_open, mut needed) = (vec![false; self.offers.list.len()], 0);
+        for choices in self.choices {
+            let mut least: Option<usize> = None;
+            for choice in choices {
+                let (mut free, mut takes) = (0, !choice.admin);
+                for (place, error) in choice.fitting.iter().filter(|(place, _)| self.is_free(choice, *place)) {
+                    // Only the search knows whether that is told.
+                    if error.is_some() {
+                        return false;
+                    }
+                    (free, is_open[*place]) = (free + 1, is_open[*place] || !choice.admin);
+                    takes &= self.offers.list[*place].device.allow_multiple_allocations != Some(true);
+                }
+                let count = choice.count.unwrap_or(1);
+                if free >= count {
+                    least = Some(least.unwrap_or(usize::MAX).min(if takes { count } else { 0 }));
+                }
+            }
+            let Some(least) = least else { return true };
+            needed += least;
+        }
+        needed > is_open.iter().filter(|is_open| **is_open).count()
     }
 
     /// False: the search is given up.
