@@ -30,11 +30,15 @@ impl Kind for PersistentVolumeClaim {
 
     fn prepare_create(&mut self) {
         self.status = Some(PersistentVolumeClaimStatus { phase: Some("Pending".into()), ..Default::default() });
+        drop_unknown_source(self);
         fill_sources(self);
     }
 
     fn prepare_update(&mut self, old: &Self) {
         self.status = old.status.clone();
+        if old.spec.as_ref().is_none_or(|old| old.data_source.is_none() && old.data_source_ref.is_none()) {
+            drop_unknown_source(self);
+        }
         fill_sources(self);
     }
 
@@ -107,6 +111,15 @@ pub fn default_spec(spec: &mut PersistentVolumeClaimSpec) {
     let resources = spec.resources.get_or_insert_default();
     resource_list(&mut resources.limits);
     resource_list(&mut resources.requests);
+}
+
+/// By itself the older field names only a claim or a snapshot; anything else has always been left out (EnforceDataSourceBackwardsCompatibility).
+fn drop_unknown_source(claim: &mut PersistentVolumeClaim) {
+    let Some(spec) = claim.spec.as_mut().filter(|spec| spec.data_source_ref.is_none()) else { return };
+    spec.data_source.take_if(|source| {
+        let kind = (source.api_group.as_deref().unwrap_or_default(), source.kind.as_str());
+        !matches!(kind, ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"))
+    });
 }
 
 /// Provisioners read one field and populators the other, so both name the source (pkg/api/persistentvolumeclaim: NormalizeDataSources).
