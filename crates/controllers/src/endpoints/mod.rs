@@ -4,6 +4,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub struct EndpointsController {
     recorder: Recorder,
     written: Written,
     /// Services that were seen deleted, with the revision of that, until their Endpoints have been looked at.
-    deleted: Arc<Mutex<Vec<(ObjectKey, u64)>>>,
+    deleted: Arc<Mutex<HashMap<ObjectKey, u64>>>,
 }
 
 impl EndpointsController {
@@ -50,7 +51,7 @@ impl EndpointsController {
 
     /// Endpoints go with the Service of their name, whoever wrote them. The server is asked, not the caches: nobody would make them again.
     async fn follow_deletion(&self, key: &ObjectKey, api: &Api<Endpoints>) -> Result<()> {
-        let last = self.deleted.lock().iter().rfind(|(known, _)| known == key).map(|(_, revision)| *revision);
+        let last = self.deleted.lock().get(key).copied();
         let Some(revision) = last else { return Ok(()) };
         // What was written after the deletion is meant for something else.
         if let Some(endpoints) = api.get_opt(&key.name).await?.filter(|found| revision_of(&found.metadata) < revision)
@@ -58,7 +59,10 @@ impl EndpointsController {
         {
             delete(api, key, &endpoints).await?;
         }
-        self.deleted.lock().retain(|(known, at)| known != key || *at > revision);
+        let mut deleted = self.deleted.lock();
+        if deleted.get(key) == Some(&revision) {
+            deleted.remove(key);
+        }
         Ok(())
     }
 }
@@ -84,7 +88,7 @@ impl Controller for EndpointsController {
         self.services.on_change(move |delta| {
             let key = client::key_of(&**delta.object());
             if let Delta::Deleted(service) = delta {
-                deleted.lock().push((key.clone(), revision_of(&service.metadata)));
+                deleted.lock().insert(key.clone(), revision_of(&service.metadata));
             }
             services.add(key);
         });

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use api::core::v1::{Node, Taint, Toleration};
+use api::meta::v1::Time;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use jiff::Timestamp;
@@ -23,8 +24,8 @@ pub struct TaintEviction {
     nodes: Informer<Node>,
     client: Client,
     recorder: Recorder,
-    /// Pods whose tolerations are running out, and since when that is known.
-    doomed: Mutex<HashMap<ObjectKey, Timestamp>>,
+    /// Pods whose tolerations are running out, with the taints of their nodes.
+    doomed: Mutex<HashMap<ObjectKey, Vec<Taint>>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -34,14 +35,13 @@ enum Plan {
     Evict,
 }
 
-/// Every taint must be tolerated, and the first toleration that fits it counts. Its time runs from when both the taint and the pod were there; a taint that
-/// does not tell when it came, as those of `kubectl taint`, came when it was `noticed`.
-fn plan(taints: &[&Taint], tolerations: &[Toleration], arrived: Timestamp, noticed: Timestamp, now: Timestamp) -> Plan {
+/// Every taint must be tolerated, and the first toleration that fits it counts. Its time runs from when both the taint and the pod were there.
+fn plan(taints: &[Taint], tolerations: &[Toleration], arrived: Timestamp, now: Timestamp) -> Plan {
     let mut ends: Option<i64> = None;
     for taint in taints {
         let Some(toleration) = tolerations.iter().find(|toleration| taints::tolerates(toleration, taint)) else { return Plan::Evict };
         if let Some(seconds) = toleration.toleration_seconds {
-            let since = taint.time_added.as_ref().map_or(noticed, |time| time.0).max(arrived);
+            let since = taint.time_added.as_ref().map_or(now, |time| time.0).max(arrived);
             let end = since.as_second().saturating_add(seconds.max(0));
             ends = Some(ends.map_or(end, |other| other.min(end)));
         }
@@ -51,6 +51,15 @@ fn plan(taints: &[&Taint], tolerations: &[Toleration], arrived: Timestamp, notic
         Some(left) if left <= 0 => Plan::Evict,
         Some(left) => Plan::EvictAfter(Duration::from_secs(u64::try_from(left).unwrap_or(0))),
     }
+}
+
+/// A taint that does not tell when it came, as those of `kubectl taint`, came when it was first seen: `before` is what this gave the last time.
+fn dated(node: &Node, before: &[Taint], now: Timestamp) -> Vec<Taint> {
+    let one = |taint: &Taint| {
+        let seen = || before.iter().find(|known| known.key == taint.key && known.value == taint.value)?.time_added.clone();
+        Taint { time_added: taint.time_added.clone().or_else(seen).or(Some(Time(now))), ..taint.clone() }
+    };
+    taints::no_execute(node).map(one).collect()
 }
 
 /// When the pod came to its node.
@@ -145,10 +154,10 @@ impl Controller for TaintEviction {
         let (noticed, now) = (self.doomed.lock().remove(key), base::clock::now());
         let Some(pod) = self.pods.get_key(key).filter(|pod| !pods::is_terminating(pod)) else { return Ok(Next::Done) };
         let Some(node) = pod.node_name().and_then(|name| self.nodes.get(None, name)) else { return Ok(Next::Done) };
-        let taints: Vec<&Taint> = taints::no_execute(&node).collect();
-        let plan = plan(&taints, taints::tolerations(&pod), arrival(&pod), noticed.unwrap_or(now), now);
+        let taints = dated(&node, noticed.as_deref().unwrap_or_default(), now);
+        let plan = plan(&taints, taints::tolerations(&pod), arrival(&pod), now);
         if plan != Plan::Stay {
-            self.doomed.lock().insert(key.clone(), noticed.unwrap_or(now));
+            self.doomed.lock().insert(key.clone(), taints);
         }
         match plan {
             Plan::Stay if noticed.is_some() => {
@@ -168,8 +177,6 @@ impl Controller for TaintEviction {
 
 #[cfg(test)]
 mod tests {
-    use api::meta::v1::Time;
-
     use super::*;
     use crate::context::Scripted;
 
@@ -197,8 +204,8 @@ mod tests {
             ..Toleration::default()
         };
         let ago = |seconds: i64| Timestamp::from_second(100_000 - seconds).expect("in range");
-        let of = |taints: &[&Taint], tolerations: &[Toleration]| plan(taints, tolerations, ago(50_000), now, now);
-        let check = |age: i64, tolerations: &[Toleration], expected: Plan| assert_eq!(of(&[&taint("a", age)], tolerations), expected);
+        let of = |taints: &[Taint], tolerations: &[Toleration]| plan(taints, tolerations, ago(50_000), now);
+        let check = |age: i64, tolerations: &[Toleration], expected: Plan| assert_eq!(of(&[taint("a", age)], tolerations), expected);
         let after = |seconds| Plan::EvictAfter(Duration::from_secs(seconds));
         check(0, &[], Plan::Evict);
         check(0, &[tolerate("b", None)], Plan::Evict);
@@ -210,12 +217,16 @@ mod tests {
         check(0, &[tolerate("a", Some(300)), tolerate("a", Some(30))], after(300));
         check(0, &[tolerate("", None), tolerate("a", Some(30))], Plan::Stay);
         assert_eq!(of(&[], &[]), Plan::Stay);
-        assert_eq!(of(&[&taint("a", 0), &taint("b", 0)], &[tolerate("a", None)]), Plan::Evict);
-        assert_eq!(of(&[&taint("a", 0), &taint("b", 0)], &[tolerate("a", Some(300)), tolerate("b", Some(30))]), after(30));
+        assert_eq!(of(&[taint("a", 0), taint("b", 0)], &[tolerate("a", None)]), Plan::Evict);
+        assert_eq!(of(&[taint("a", 0), taint("b", 0)], &[tolerate("a", Some(300)), tolerate("b", Some(30))]), after(30));
 
         let (minute, undated) = ([tolerate("a", Some(60))], Taint { time_added: None, ..taint("a", 0) });
-        assert_eq!(plan(&[&taint("a", 9000)], &minute, ago(10), now, now), after(50), "a new pod on a node with an old taint");
-        assert_eq!(plan(&[&undated], &minute, ago(9000), ago(20), now), after(40));
-        assert_eq!(plan(&[&undated], &minute, ago(9000), ago(60), now), Plan::Evict);
+        assert_eq!(plan(&[taint("a", 9000)], &minute, ago(10), now), after(50), "a new pod on a node with an old taint");
+        let both = [tolerate("a", Some(3600)), tolerate("b", Some(60))];
+        let node = |taints: &[&Taint]| serde_json::from_value::<Node>(json!({"spec": {"taints": taints}})).expect("a node");
+        let first = dated(&node(&[&undated]), &[], ago(600));
+        assert_eq!(of(&dated(&node(&[&undated]), &first, now), &both), after(3000));
+        let second = Taint { key: "b".into(), ..undated.clone() };
+        assert_eq!(of(&dated(&node(&[&undated, &second]), &first, now), &both), after(60), "each taint has its own time");
     }
 }
