@@ -118,6 +118,9 @@ impl Records {
             hashes.push(self.hasher.hash_one(ip));
             hashes.extend(hostname.map(|host| self.hasher.hash_one((namespace.as_str(), name.as_str(), host))));
         }
+        // Many endpoints may have one name.
+        hashes.order_by(Ord::cmp);
+        hashes.dedup();
         hashes
     }
 
