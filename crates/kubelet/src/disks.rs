@@ -67,7 +67,9 @@ impl Disks {
 /// The bytes that a pod keeps on the node's own disk: its folder (emptyDir volumes among them) and its logs. Memory-backed volumes are other devices and
 /// do not count.
 pub async fn kept_by(context: &Context, pod: &Pod) -> u64 {
-    let folders = [crate::paths::pod(&context.settings.root_dir, uid(pod)), log_directory(&context.settings.config.pod_logs_dir, pod)];
+    // Its other volumes are small or elsewhere, and looking at one whose server is away does not return.
+    let own = crate::paths::volume(&context.settings.root_dir, uid(pod), "kubernetes.io/empty-dir", "");
+    let folders = [own, log_directory(&context.settings.config.pod_logs_dir, pod)];
     let count = move || folders.iter().map(|folder| size_of(folder)).sum();
     beside(count).await
 }

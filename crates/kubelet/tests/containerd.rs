@@ -338,7 +338,7 @@ async fn twenty_pods_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_evicted_pod_leaves_only_its_status() {
     let mut node = Node::start("evict").await;
-    let script = "echo words; dd if=/dev/zero of=/v/full bs=1024 count=2048; sleep 1000";
+    let script = "echo words; head -c 2097152 /dev/zero > /v/full; sleep 1000";
     let container = json!({"name": "a", "command": ["sh", "-c", script], "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
     node.create_pod("full", json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {"sizeLimit": "1Mi"}}]}));
     let ended = |status: &Value| status["containerStatuses"][0]["state"]["terminated"].clone();
