@@ -64,8 +64,7 @@ impl Disks {
     }
 }
 
-/// The bytes that a pod keeps on the node's own disk: its folder (emptyDir volumes among them) and its logs. Memory-backed volumes are other devices and
-/// do not count.
+/// The bytes that a pod keeps on the node's own disk: its emptyDir volumes and its logs. Those in memory are other devices and do not count.
 pub async fn kept_by(context: &Context, pod: &Pod) -> u64 {
     // Its other volumes are small or elsewhere, and looking at one whose server is away does not return.
     let own = crate::paths::volume(&context.settings.root_dir, uid(pod), "kubernetes.io/empty-dir", "");

@@ -104,7 +104,10 @@ impl Extender {
         let text = match answer {
             Ok(Ok(text)) => text,
             Ok(Err(kube::Error::Api(status))) => return Err(format!("failed {verb} with extender at URL {url}, code {}", status.code)),
-            Ok(Err(error)) => return Err(format!("Post {url:?}: {error}")),
+            Ok(Err(error)) => {
+                let deepest = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source()).last();
+                return Err(format!("Post {url:?}: {}", deepest.unwrap_or(&error)));
+            }
             Err(_) => return Err(format!("Post {url:?}: no answer within {:?}", self.timeout)),
         };
         Answer::read(&text).map_err(|why| format!("extender {url}: {why}"))

@@ -114,11 +114,14 @@ async fn try_container(
         mount.image = Some(pb::ImageSpec { image, user_specified_image: like.image.unwrap_or_default(), ..Default::default() });
     }
     let log_path = Path::new(&place.sandbox_config.log_directory).join(&config.log_path);
+    // An older runtime does not know that field, and stumbles over the mount without a path.
+    let hint =
+        if config.mounts.iter().any(|mount| mount.image.is_some()) { " (volumes of type image need containerd 2.1 or newer)" } else { "" };
     let id = context
         .cri
         .create_container(place.sandbox_id, config, place.sandbox_config.clone())
         .await
-        .map_err(|error| Failure::new("CreateContainerError", error.to_string()))?;
+        .map_err(|error| Failure::new("CreateContainerError", format!("{error}{hint}")))?;
     context.event(pod, Some(field), EventType::Normal, "Created", format!("Created container: {}", container.name));
     context.cri.start_container(&id).await.map_err(|error| Failure::new("RunContainerError", error.to_string()))?;
     context.event(pod, Some(field), EventType::Normal, "Started", format!("Started container {}", container.name));

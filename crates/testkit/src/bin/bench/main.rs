@@ -16,6 +16,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use testkit::{Cluster, wait};
 
 fn main() -> ExitCode {
@@ -63,7 +64,21 @@ impl Drop for Running {
 fn report(what: &str, value: f64, unit: &str, target: f64, larger_is_better: bool) {
     let good = if larger_is_better { value >= target } else { value <= target };
     let sign = if larger_is_better { ">=" } else { "<=" };
-    println!("{what:<52} {value:>10.2} {unit:<6} target {sign} {target:>8.1}  {}", if good { "ok" } else { "MISSED" });
+    println!("{what:<52} {value:>10.2} {unit:<6} target {sign} {target:>8.1}  {}{}", if good { "ok" } else { "MISSED" }, disturbance());
+}
+
+/// Says so if the host of a virtual machine gave its processors to others since the last line.
+fn disturbance() -> String {
+    static BEFORE: Mutex<(u64, u64)> = Mutex::new((0, 0));
+    // After the name: user, nice, system, idle, iowait, irq, softirq, steal (proc_stat(5)).
+    let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let ticks: Vec<u64> = text.split_whitespace().skip(1).take(8).filter_map(|word| word.parse().ok()).collect();
+    let now = (ticks.last().copied().unwrap_or(0), ticks.iter().sum::<u64>());
+    let before = std::mem::replace(&mut *BEFORE.lock(), now);
+    match (100 * now.0.saturating_sub(before.0)).checked_div(now.1.saturating_sub(before.1)) {
+        Some(share @ 2..) if before.1 > 0 => format!("  (the host took {share} % of the processors)"),
+        _ => String::new(),
+    }
 }
 
 fn run(arguments: &[String]) -> Result<()> {
@@ -71,6 +86,7 @@ fn run(arguments: &[String]) -> Result<()> {
         [flag, path, rest @ ..] if flag == "--binary" => (PathBuf::from(path), rest),
         rest => (PathBuf::from("target/release/oxikube"), rest),
     };
+    disturbance();
     let binary = binary.canonicalize().with_context(|| format!("{}: build it first", binary.display()))?;
     match filter {
         [] => {
