@@ -127,9 +127,16 @@ impl World {
         if has_port(pod) && on(pods, name(node)).any(has_port) {
             return refused("node(s) didn't have free ports for the requested pod ports", true);
         }
-        let refusal = self.no_room(pod, node, pods).or_else(|| self.storage.volumes_refuse(pod, node, pods));
+        let only_reads =
+            |pod: &Pod| pod.spec.as_ref().unwrap().volumes.iter().flatten().find_map(|volume| volume.iscsi.as_ref()?.read_only);
+        let shares_disk = on(pods, name(node)).any(|other| only_reads(pod).zip(only_reads(other)).is_some_and(|both| both != (true, true)));
+        let needs_feature = pod.spec.as_ref().unwrap().containers[0].restart_policy_rules.is_some();
+        let lacks_feature = needs_feature && node.status.as_ref().unwrap().declared_features.is_none();
+        let refusal = self.no_room(pod, node, pods).or_else(|| refused("node(s) had no available disk", true).filter(|_| shares_disk));
+        let refusal = refusal.or_else(|| self.storage.volumes_refuse(pod, node, pods));
         let refusal = refusal.or_else(|| self.skewed(pod, node, pods)).or_else(|| self.bad_company(pod, node, pods));
-        refusal.or_else(|| self.storage.devices_refuse(pod, node))
+        let refusal = refusal.or_else(|| self.storage.devices_refuse(pod, node));
+        refusal.or_else(|| refused("node(s) didn't match Pod's required features", false).filter(|_| lacks_feature))
     }
 
     fn no_room(&self, pod: &Pod, node: &Node, pods: &[Pod]) -> Option<Refused> {

@@ -41,8 +41,9 @@ pub fn node(random: &mut StdRng, name: &str) -> Node {
     if random.random_bool(0.3) {
         room["example.com/gpu"] = "2".into();
     }
+    let declared = random.random_bool(0.6).then_some([api::features::RESTARTS_ALL]);
     read(json!({ "metadata": { "name": name, "labels": labels }, "spec": { "unschedulable": random.random_bool(0.05), "taints": taints },
-        "status": { "allocatable": room, "images": images } }))
+        "status": { "allocatable": room, "images": images, "declaredFeatures": declared } }))
 }
 
 fn selector(random: &mut StdRng) -> Value {
@@ -135,6 +136,13 @@ pub fn pod(random: &mut StdRng, name: &str) -> Pod {
         spec["tolerations"] = json!([{ "key": one(random, &["old", "gpu"]), "operator": "Exists" }]);
     }
     storage::wishes(random, &mut spec);
+    if spec["volumes"].is_null() && random.random_bool(0.1) {
+        spec["volumes"] =
+            json!([{ "name": "shared-disk", "iscsi": { "iqn": "i", "lun": 0, "targetPortal": "t", "readOnly": random.random_bool(0.5) } }]);
+    }
+    if random.random_bool(0.05) {
+        spec["containers"][0]["restartPolicyRules"] = json!([{ "action": "RestartAllContainers" }]);
+    }
     if random.random_bool(0.05) {
         spec["preemptionPolicy"] = "Never".into();
     }
