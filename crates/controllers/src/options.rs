@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use serve::flags::CertificateFiles;
 
 pub use self::names::FOR_JOINING;
-use self::names::{CONTROLLERS, GATED, full_name};
+use self::names::{CONTROLLERS, FOR_CLOUDS, GATED, full_name};
 
 const CLOUD: &str = "clouds are the business of their cloud-controller-manager";
 const WATCHED: &str = "changes are watched";
@@ -284,7 +284,7 @@ impl Options {
 
     /// A name in `--controllers` that no controller has.
     pub fn unknown_controller(&self) -> Option<&str> {
-        self.named().find(|name| ![CONTROLLERS, FOR_JOINING].iter().any(|list| list.contains(name)))
+        self.named().find(|name| ![CONTROLLERS, FOR_JOINING, FOR_CLOUDS].iter().any(|list| list.contains(name)))
     }
 
     /// The feature gates that a controller needs and that are off.
@@ -309,7 +309,8 @@ impl Options {
         let set = [("master", !self.master.is_empty()), ("cluster-name", self.cluster_name != "kubernetes")];
         let acting: Vec<&str> = GATED.iter().flat_map(|(_, needed)| *needed).copied().chain(SHARED.iter().copied()).collect();
         let own = set.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
-        own.chain(self.further.ignored()).chain(self.features().unwrap_or_default().idle(&acting)).collect()
+        let of_clouds = FOR_CLOUDS.iter().copied().filter(|cloud| self.controllers.iter().any(|name| full_name(name) == *cloud));
+        own.chain(of_clouds).chain(self.further.ignored()).chain(self.features().unwrap_or_default().idle(&acting)).collect()
     }
 
     /// Refuses ranges that are not one per family, and masks that the ranges have no use for (cmd/kube-controller-manager/app/core.go: setNodeCIDRMaskSizes).
@@ -430,6 +431,8 @@ mod tests {
             assert_eq!(parse(&format!("--controllers={flag}")).unknown_controller(), unknown);
         };
         check("*,bootstrapsigner,-ttl,service-lb-controller", None);
+        check("*,-service,-route,-cloud-node-lifecycle,node-route-controller", None);
+        assert_eq!(parse("--controllers=*,route,-cloud-node-lifecycle").idle(), ["node-route-controller"]);
         check("*,jobs", Some("jobs"));
         check("*,selinux-warning-controller,-podgroup-protection-controller", None);
         assert!(GATED.iter().all(|(name, _)| CONTROLLERS.contains(name)));

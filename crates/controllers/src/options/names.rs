@@ -4,6 +4,9 @@
 pub const FOR_JOINING: &[&str] =
     &["bootstrap-signer-controller", "token-cleaner-controller", "kubelet-serving-certificate-approving-controller", "node-dns-controller"];
 
+/// Upstream knows them by name and leaves their work to a cloud-controller-manager. Routes between nodes are the pod network's here.
+pub const FOR_CLOUDS: &[&str] = &["node-route-controller", "cloud-node-lifecycle-controller"];
+
 /// All others, with upstream's names but for the last one.
 pub const CONTROLLERS: &[&str] = &[
     "certificatesigningrequest-approving-controller",
@@ -108,6 +111,9 @@ const ALIASES: &[(&str, &str)] = &[
     ("tokencleaner", "token-cleaner-controller"),
     ("ttl", "ttl-controller"),
     ("ttl-after-finished", "ttl-after-finished-controller"),
+    ("service", "service-lb-controller"),
+    ("route", "node-route-controller"),
+    ("cloud-node-lifecycle", "cloud-node-lifecycle-controller"),
 ];
 
 pub fn full_name(name: &str) -> &str {
