@@ -94,6 +94,7 @@ const ACTING: &[&str] = &[
     "DRAWorkloadResourceClaims",
     "GangScheduling",
     "GenericWorkload",
+    "NodeDeclaredFeatures",
     "SchedulerPopFromBackoffQ",
     "TopologyAwareWorkloadScheduling",
     "WorkloadAwarePreemption",
