@@ -21,7 +21,7 @@ impl Plugin for Privileged {
             if !checked {
                 return Ok(());
             }
-            let Some((path, spec)) = request.new_object().and_then(templates::pod_spec) else { return Ok(()) };
+            let Some((path, _, spec)) = request.new_object().and_then(templates::pod_spec) else { return Ok(()) };
             let errors = refusals(&path, spec);
             if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid(request.info.group, request.info.kind, request.name, &errors)) }
         })
@@ -57,7 +57,7 @@ mod tests {
     fn check(kind: (&str, &str, &str), object: serde_json::Value, expected: &[&str]) {
         let (group, version, resource) = kind;
         let object = kinds::find(group, version, resource).unwrap().from_value(&object).unwrap();
-        let (path, spec) = templates::pod_spec(object.as_ref()).unwrap();
+        let (path, _, spec) = templates::pod_spec(object.as_ref()).unwrap();
         let seen: Vec<String> = refusals(&path, spec).0.iter().map(ToString::to_string).collect();
         assert_eq!(seen, expected);
     }

@@ -1,9 +1,11 @@
 //! The checks of the Pod Security Standards, as of the version that is asked for. Pure.
-//! Upstream: staging/src/k8s.io/pod-security-admission/policy, one file per check; findings come in the order of the checks' ids.
+//! Upstream: staging/src/k8s.io/pod-security-admission/policy, one file per check. Findings come in the order of the checks' ids, those of the baseline first.
 
 use api::core::v1::{LifecycleHandler, PodSpec, Probe, SELinuxOptions, SecurityContext, Volume};
+use api::meta::v1::ObjectMeta;
 use base::Order;
 use codec::Codec;
+use kinds::validation::pod_meta::{APP_ARMOR, SECCOMP_CONTAINER, SECCOMP_POD};
 
 use super::{Level, Policy};
 
@@ -44,7 +46,7 @@ fn containers(names: &[&str]) -> String {
 }
 
 fn quoted<T: AsRef<str>>(list: &[T]) -> String {
-    list.iter().map(|text| format!("{:?}", text.as_ref())).collect::<Vec<_>>().join(", ")
+    list.iter().map(|text| format!("\"{}\"", text.as_ref())).collect::<Vec<_>>().join(", ")
 }
 
 fn unique<T: Ord>(mut list: Vec<T>) -> Vec<T> {
@@ -54,6 +56,7 @@ fn unique<T: Ord>(mut list: Vec<T>) -> Vec<T> {
 }
 
 struct Pod<'a> {
+    meta: Option<&'a ObjectMeta>,
     spec: &'a PodSpec,
     parts: Vec<Part<'a>>,
     /// The minor version of the rules.
@@ -66,13 +69,14 @@ struct Pod<'a> {
 }
 
 /// Everything in which a pod goes beyond a policy; empty: it is allowed.
-pub fn violations(policy: Policy, spec: &PodSpec) -> Vec<String> {
+pub fn violations(policy: Policy, meta: Option<&ObjectMeta>, spec: &PodSpec) -> Vec<String> {
     if policy.level == Level::Privileged {
         return Vec::new();
     }
     let minor = policy.minor.unwrap_or(u32::MAX);
     let is_strict = policy.level == Level::Restricted;
     let pod = Pod {
+        meta,
         spec,
         parts: parts(spec),
         minor,
@@ -84,24 +88,25 @@ pub fn violations(policy: Policy, spec: &PodSpec) -> Vec<String> {
     let only = |since: u32, check: fn(&Pod<'_>) -> Option<String>| if is_strict && minor >= since { check(&pod) } else { None };
     let until = |strict: u32, check: fn(&Pod<'_>) -> Option<String>| if is_strict && minor >= strict { None } else { check(&pod) };
     [
-        only(8, allow_privilege_escalation),
         app_armor_profile(&pod),
         until(22, capabilities_baseline),
-        only(22, capabilities_restricted),
         host_namespaces(&pod),
         until(0, host_path_volumes),
         host_ports(&pod),
         (minor >= 34).then(|| host_probes(&pod)).flatten(),
         privileged(&pod),
-        proc_mount(&pod),
+        until(35, proc_mount),
+        selinux_options(&pod),
+        until(19, seccomp_baseline),
+        sysctls(&pod),
+        windows_host_process(&pod),
+        only(8, allow_privilege_escalation),
+        only(22, capabilities_restricted),
+        only(35, proc_mount),
         only(0, restricted_volumes),
         only(0, run_as_non_root),
         only(23, run_as_user),
-        selinux_options(&pod),
-        until(19, seccomp_baseline),
         only(19, seccomp_restricted),
-        sysctls(&pod),
-        windows_host_process(&pod),
     ]
     .into_iter()
     .flatten()
@@ -109,6 +114,14 @@ pub fn violations(policy: Policy, spec: &PodSpec) -> Vec<String> {
 }
 
 impl Pod<'_> {
+    /// As `key="value"`: annotations that name a profile which is neither the runtime's nor one of the node, nor `also`.
+    fn unconfining(&self, is_key: &dyn Fn(&str) -> bool, also: &str) -> Vec<String> {
+        let all = self.meta.and_then(|meta| meta.annotations.as_ref()).into_iter().flatten();
+        let bad =
+            all.filter(|(key, value)| is_key(key) && *value != also && *value != "runtime/default" && !value.starts_with("localhost/"));
+        bad.map(|(key, value)| format!("{key}={value:?}")).collect()
+    }
+
     fn named(&self, test: impl Fn(Option<&SecurityContext>) -> bool) -> Vec<&str> {
         self.parts.iter().filter(|part| test(part.context)).map(|part| part.name).collect()
     }
@@ -136,7 +149,12 @@ fn app_armor_profile(pod: &Pod<'_>) -> Option<String> {
         values
             .extend(pod.parts.iter().filter_map(|p| p.context?.app_armor_profile.as_ref()).map(|p| p.type_.as_str()).filter(|k| is_bad(k)));
     }
-    let values = unique(values);
+    let mut values = unique(values);
+    let annotations = pod.unconfining(&|key| key.starts_with(APP_ARMOR), "");
+    if !annotations.is_empty() {
+        setters.push(format!("annotation{}", if annotations.len() == 1 { "" } else { "s" }));
+        values.extend(annotations.iter().map(String::as_str));
+    }
     (!setters.is_empty()).then(|| {
         let plural = if values.len() == 1 { "" } else { "s" };
         format!("forbidden AppArmor profile{plural} ({} must not set AppArmor profile type to {})", setters.join(" and "), quoted(&values))
@@ -208,11 +226,11 @@ fn host_path_volumes(pod: &Pod<'_>) -> Option<String> {
 
 fn host_ports(pod: &Pod<'_>) -> Option<String> {
     let bad: Vec<&str> = pod.parts.iter().filter(|part| !part.host_ports.is_empty()).map(|part| part.name).collect();
-    let ports = unique(pod.parts.iter().flat_map(|part| part.host_ports.iter().copied()).collect());
+    let ports = unique(pod.parts.iter().flat_map(|part| part.host_ports.iter().map(ToString::to_string)).collect());
     (!bad.is_empty()).then(|| {
         let uses = if bad.len() == 1 { "uses" } else { "use" };
         let plural = if ports.len() == 1 { "" } else { "s" };
-        let list = ports.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let list = ports.join(", ");
         format!("hostPort ({} {uses} hostPort{plural} {list})", containers(&bad))
     })
 }
@@ -224,13 +242,13 @@ fn host_probes(pod: &Pod<'_>) -> Option<String> {
         let probes = part.probes.iter().flatten().map(|p| (p.http_get.as_ref(), p.tcp_socket.as_ref()));
         let handlers = part.handlers.iter().flatten().map(|h| (h.http_get.as_ref(), h.tcp_socket.as_ref()));
         let named = probes.chain(handlers).flat_map(|(http, tcp)| [http.and_then(|h| h.host.clone()), tcp.and_then(|t| t.host.clone())]);
-        let found: Vec<String> = named.flatten().filter(|h| !matches!(h.as_str(), "" | "127.0.0.1" | "::1")).collect();
+        let found: Vec<String> = named.flatten().filter(|h| !h.is_empty()).collect();
         if !found.is_empty() {
             bad.push(part.name);
             hosts.extend(found);
         }
     }
-    let hosts = unique(hosts);
+    let (hosts, bad) = (unique(hosts), unique(bad));
     (!bad.is_empty()).then(|| {
         let uses = if bad.len() == 1 { "uses" } else { "use" };
         let plural = if hosts.len() == 1 { "" } else { "s" };
@@ -285,13 +303,13 @@ fn run_as_non_root(pod: &Pod<'_>) -> Option<String> {
     let silent = pod.named(|context| context.and_then(|c| c.run_as_non_root).is_none());
     let mut details = Vec::new();
     if of_pod == Some(false) {
-        details.push("pod must not set securityContext.runAsNonRoot=false".to_owned());
+        details.push("pod".to_owned());
     }
     if !explicit.is_empty() {
-        details.push(format!("{} must not set securityContext.runAsNonRoot=false", containers(&explicit)));
+        details.push(containers(&explicit));
     }
     if !details.is_empty() {
-        return Some(format!("runAsNonRoot != true ({})", details.join(" and ")));
+        return Some(format!("runAsNonRoot != true ({} must not set securityContext.runAsNonRoot=false)", details.join(" and ")));
     }
     (of_pod.is_none() && !silent.is_empty())
         .then(|| format!("runAsNonRoot != true (pod or {} must set securityContext.runAsNonRoot=true)", containers(&silent)))
@@ -365,6 +383,13 @@ fn seccomp_bad(pod: &Pod<'_>) -> Vec<String> {
 }
 
 fn seccomp_baseline(pod: &Pod<'_>) -> Option<String> {
+    // There was no field yet.
+    if pod.minor < 19 {
+        let of_container = |key: &str| pod.parts.iter().any(|part| key.strip_prefix(SECCOMP_CONTAINER) == Some(part.name));
+        let bad = pod.unconfining(&|key| key == SECCOMP_POD || of_container(key), "docker/default");
+        let plural = if bad.len() == 1 { "" } else { "s" };
+        return (!bad.is_empty()).then(|| format!("seccompProfile (forbidden annotation{plural} {})", bad.join(", ")));
+    }
     let setters = seccomp_bad(pod);
     (!setters.is_empty())
         .then(|| format!("seccompProfile ({} must not set securityContext.seccompProfile.type to \"Unconfined\")", setters.join(" and ")))
@@ -414,79 +439,4 @@ fn windows_host_process(pod: &Pod<'_>) -> Option<String> {
     }
     (!setters.is_empty())
         .then(|| format!("hostProcess ({} must not set securityContext.windowsOptions.hostProcess=true)", setters.join(" and ")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn check(level: Level, spec: serde_json::Value, expected: &[&str]) {
-        let spec: PodSpec = serde_json::from_value(spec).unwrap();
-        assert_eq!(violations(Policy { level, minor: None }, &spec), expected);
-    }
-
-    #[test]
-    fn older_rules_stay_as_they_were() {
-        let check = |level: Level, minor: u32, spec: serde_json::Value, expected: &str| {
-            let spec: PodSpec = serde_json::from_value(spec).unwrap();
-            let found = violations(Policy { level, minor: Some(minor) }, &spec);
-            assert_eq!(found.iter().map(|text| text.split(" (").next().unwrap()).collect::<Vec<_>>().join(", "), expected, "{minor}");
-        };
-        let probe = serde_json::json!({"containers": [{"name": "c", "livenessProbe": {"httpGet": {"port": 80, "host": "10.0.0.1"}}}]});
-        check(Level::Baseline, 33, probe.clone(), "");
-        check(Level::Baseline, 34, probe, "probe or lifecycle host");
-        let sysctl = serde_json::json!({"containers": [], "securityContext": {"sysctls": [{"name": "net.ipv4.tcp_rmem", "value": "1"}]}});
-        check(Level::Baseline, 31, sysctl.clone(), "forbidden sysctls");
-        check(Level::Baseline, 32, sysctl, "");
-        let root = serde_json::json!({"hostUsers": false, "securityContext": {"runAsUser": 0, "seccompProfile": {"type": "RuntimeDefault"}},
-            "containers": [{"name": "c", "securityContext": {"allowPrivilegeEscalation": false, "procMount": "Unmasked",
-                "capabilities": {"drop": ["ALL"]}}}]});
-        check(Level::Baseline, 35, root.clone(), "");
-        check(Level::Baseline, 34, root.clone(), "procMount");
-        check(Level::Restricted, 35, root.clone(), "procMount");
-        check(Level::Restricted, 34, root, "procMount, runAsNonRoot != true, runAsUser=0");
-    }
-
-    #[test]
-    fn restricted_wants_much() {
-        check(
-            Level::Restricted,
-            serde_json::json!({"containers": [{"name": "c"}]}),
-            &[
-                "allowPrivilegeEscalation != false (container \"c\" must set securityContext.allowPrivilegeEscalation=false)",
-                "unrestricted capabilities (container \"c\" must set securityContext.capabilities.drop=[\"ALL\"])",
-                "runAsNonRoot != true (pod or container \"c\" must set securityContext.runAsNonRoot=true)",
-                "seccompProfile (pod or container \"c\" must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\")",
-            ],
-        );
-        let good = serde_json::json!({
-            "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
-            "containers": [{"name": "c", "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}],
-        });
-        check(Level::Restricted, good, &[]);
-    }
-
-    #[test]
-    fn baseline_refuses_the_hosts_things() {
-        check(Level::Baseline, serde_json::json!({"containers": [{"name": "c"}]}), &[]);
-        check(
-            Level::Baseline,
-            serde_json::json!({
-                "hostNetwork": true, "hostPID": true,
-                "volumes": [{"name": "h", "hostPath": {"path": "/"}}],
-                "containers": [
-                    {"name": "a", "ports": [{"containerPort": 80, "hostPort": 80}]},
-                    {"name": "b", "securityContext": {"privileged": true, "capabilities": {"add": ["SYS_ADMIN", "CHOWN"]}}},
-                ],
-            }),
-            &[
-                "non-default capabilities (container \"b\" must not include \"SYS_ADMIN\" in securityContext.capabilities.add)",
-                "host namespaces (hostNetwork=true, hostPID=true)",
-                "hostPath volumes (volume \"h\")",
-                "hostPort (container \"a\" uses hostPort 80)",
-                "privileged (container \"b\" must not set securityContext.privileged=true)",
-            ],
-        );
-        check(Level::Privileged, serde_json::json!({"hostNetwork": true, "containers": []}), &[]);
-    }
 }

@@ -3,10 +3,13 @@
 
 mod checks;
 mod policy;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
 use api::core::v1::{Namespace, Pod, PodSpec};
+use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, StatusError};
 use base::Boxed;
 use base::Order;
@@ -70,22 +73,23 @@ impl PodSecurity {
         if policies.is_open() {
             return Ok(());
         }
-        note(request, policies.audit, spec);
-        let found = violations(policies.enforce, spec);
+        let meta = Some(&pod.metadata);
+        note(request, policies.audit, meta, spec);
+        let found = violations(policies.enforce, meta, spec);
         if !found.is_empty() {
             return Err(forbid(request, format!("violates PodSecurity \"{}\": {}", policies.enforce, found.join(", "))));
         }
-        request.record.warn(warning(policies.warn, spec));
+        request.record.warn(warning(policies.warn, meta, spec));
         Ok(())
     }
 
     /// What makes pods is let in, but it is told what they will be refused for.
     fn template(&self, request: &AdmissionRequest<'_>) {
-        let Some((_, spec)) = request.new_object().and_then(templates::pod_spec) else { return };
+        let Some((_, meta, spec)) = request.new_object().and_then(templates::pod_spec) else { return };
         let policies = self.policies(request.namespace);
         if (policies.audit.level, policies.warn.level) != Default::default() && !self.is_exempt(request, spec) {
-            note(request, policies.audit, spec);
-            request.record.warn(warning(policies.warn, spec));
+            note(request, policies.audit, meta, spec);
+            request.record.warn(warning(policies.warn, meta, spec));
         }
     }
 
@@ -122,7 +126,7 @@ impl PodSecurity {
         let mut found: BTreeMap<String, (String, usize)> = BTreeMap::new();
         for pod in self.objects.list::<Pod>(Some(request.name)) {
             let Some(spec) = pod.spec.as_ref().filter(|spec| !self.has_exempt_class(spec)) else { continue };
-            let list = violations(policy, spec);
+            let list = violations(policy, Some(&pod.metadata), spec);
             if !list.is_empty() {
                 let short = list.iter().map(|v| v.split(" (").next().unwrap_or(v)).collect::<Vec<_>>().join(", ");
                 let entry = found.entry(short).or_insert_with(|| (pod.metadata.name.clone().unwrap_or_default(), 0));
@@ -148,16 +152,16 @@ impl PodSecurity {
 }
 
 /// Tells the audit log what the namespace's mode `audit` has to say.
-fn note(request: &AdmissionRequest<'_>, policy: Policy, spec: &PodSpec) {
+fn note(request: &AdmissionRequest<'_>, policy: Policy, meta: Option<&ObjectMeta>, spec: &PodSpec) {
     if request.record.is_audited()
-        && let Some(text) = warning(policy, spec)
+        && let Some(text) = warning(policy, meta, spec)
     {
         request.record.annotate(format!("{PREFIX}audit-violations"), text);
     }
 }
 
-fn warning(policy: Policy, spec: &PodSpec) -> Option<String> {
-    let found = violations(policy, spec);
+fn warning(policy: Policy, meta: Option<&ObjectMeta>, spec: &PodSpec) -> Option<String> {
+    let found = violations(policy, meta, spec);
     (!found.is_empty()).then(|| format!("would violate PodSecurity \"{policy}\": {}", found.join(", ")))
 }
 
