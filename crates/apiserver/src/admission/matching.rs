@@ -109,8 +109,19 @@ impl Selectors {
 
     /// The new object or the one before.
     fn choose_object(&self, request: &AdmissionRequest<'_>) -> bool {
-        let either = [request.new_object(), request.old_object()];
-        self.objects.is_everything() || either.into_iter().flatten().any(|object| self.objects.matches_opt(object.meta().labels.as_ref()))
+        if self.objects.is_everything() {
+            return true;
+        }
+        match (request.operation, request.subresource) {
+            // The options of a stream cannot have labels.
+            (Operation::Connect, _) => false,
+            // A Scale does not show those of its object.
+            (_, "scale") => self.objects.matches_opt(None),
+            _ => {
+                let either = [request.new_object(), request.old_object()];
+                either.into_iter().flatten().any(|object| self.objects.matches_opt(object.meta().labels.as_ref()))
+            }
+        }
     }
 
     async fn choose_namespace(&self, objects: &Objects, request: &AdmissionRequest<'_>) -> Result<bool, StatusError> {

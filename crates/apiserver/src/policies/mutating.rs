@@ -200,10 +200,27 @@ fn applied(resource: &Resource, mutation: &Mutation, shown: &Shown, change: &Val
     let object = &shown.versioned.object;
     if mutation.is_patch {
         let patch = change.to_string();
-        return kinds::patch::json_patch(object, patch.as_bytes()).map_err(|error| format!("JSON Patch: {error}"));
+        return match kinds::patch::json_patch(object, patch.as_bytes()) {
+            Err(_) if ends_at_test(object, change) => Ok(Value::clone(object)),
+            done => done.map_err(|error| format!("JSON Patch: {error}")),
+        };
     }
     let schema = resource.row.schema().ok_or("the kind has no schema: only JSON patches can change it")?;
     kinds::apply::merged(schema, object, change).map_err(|cause| format!("error applying patch: invalid ApplyConfiguration: {cause}"))
+}
+
+/// Whether what stops a patch is a `test` that does not hold: by that a policy says when its patch is not meant.
+fn ends_at_test(object: &Value, patch: &Value) -> bool {
+    let mut object = object.clone();
+    for operation in patch.as_array().into_iter().flatten() {
+        let Ok(next) = kinds::patch::json_patch(&object, format!("[{operation}]").as_bytes()) else {
+            // A path that leads through nothing is an error all the same.
+            let parent = operation["path"].as_str().and_then(|path| path.rsplit_once('/'));
+            return operation["op"] == "test" && parent.is_some_and(|(parent, _)| object.pointer(parent).is_some());
+        };
+        object = next;
+    }
+    false
 }
 
 /// The end of the write, unless it may go on without the policy.

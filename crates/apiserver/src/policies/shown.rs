@@ -81,9 +81,12 @@ pub fn own_resource(request: &AdmissionRequest<'_>) -> Question {
     }
 }
 
-/// Policies judge everything but themselves: a wrong one can always be changed.
+/// Policies do not judge themselves, so a wrong one can always be changed, nor reviews, by which kubelets and other servers let users in.
 pub fn is_exempt(request: &AdmissionRequest<'_>) -> bool {
-    request.info.group == "admissionregistration.k8s.io" && request.info.resource.contains("admissionpolic")
+    match request.info.group {
+        "admissionregistration.k8s.io" => request.info.resource.contains("admissionpolic"),
+        group => matches!(group, "authentication.k8s.io" | "authorization.k8s.io"),
+    }
 }
 
 /// The end of a write that a policy does not want.

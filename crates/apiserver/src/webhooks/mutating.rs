@@ -104,7 +104,16 @@ async fn change(
     versioned: Versioned,
 ) -> Result<bool, Refusal> {
     let answer = ask(hook, request, &versioned, true).await?;
-    let Some(patch) = answer.patch.filter(|patch| patch.trim_ascii() != b"[]") else { return Ok(false) };
+    let Some(patch) = answer.patch else { return Ok(false) };
+    let undecodable = |cause: &dyn std::fmt::Display| Refusal::Failed(format!("received undecodable patch in webhook response: {cause}"));
+    let operations: Value = serde_json::from_slice(&patch).map_err(|error| undecodable(&error))?;
+    match &operations {
+        // What Go makes of a list that nothing was added to.
+        Value::Null => return Ok(false),
+        Value::Array(list) if list.is_empty() => return Ok(false),
+        Value::Array(list) if list.iter().all(Value::is_object) => {}
+        _ => return Err(undecodable(&"it is no list of operations")),
+    }
     let name = &hook.name;
     let Some(draft) = request.object.as_deref_mut() else {
         let message = format!("admission webhook {name:?} attempted to modify the object, which is not supported for this operation");
@@ -114,8 +123,7 @@ async fn change(
     let patched = kinds::patch::json_patch(&versioned.object, &patch).map_err(|error| failed(&error))?;
     // A patch tells what is in the object: it is kept only where that is.
     if request.record.trail().is_some_and(Trail::wants_request) {
-        let patch: Value = serde_json::from_slice(&patch).unwrap_or_default();
-        let note = json!({"configuration": hook.configuration, "webhook": name, "patch": patch, "patchType": "JSONPatch"});
+        let note = json!({"configuration": hook.configuration, "webhook": name, "patch": operations, "patchType": "JSONPatch"});
         request.record.annotate(format!("{PATCH}/{place}"), note.to_string());
     }
     if patched == *versioned.object {

@@ -65,7 +65,7 @@ pub fn answer(bytes: &[u8], version: &str, uid: &str, may_change: bool) -> Resul
     let value: Value = serde_json::from_slice(bytes).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
     let response = value.get("response").filter(|response| response.is_object()).ok_or("webhook response was absent")?;
     let text = |name: &str| response.get(name).and_then(Value::as_str).unwrap_or_default();
-    let patch = text("patch");
+    let patch = bytes_of(&response["patch"]).map_err(|cause| format!("response.patch is no base64: {cause}"))?;
     if version == "v1" {
         if text("uid") != uid {
             return Err(format!("expected response.uid={uid:?}, got {:?}", text("uid")));
@@ -76,10 +76,8 @@ pub fn answer(bytes: &[u8], version: &str, uid: &str, may_change: bool) -> Resul
                 "expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {seen_version}, Kind={seen_kind}"
             ));
         }
-        check_patch(patch, response.get("patchType").and_then(Value::as_str), may_change)?;
+        check_patch(&patch, response.get("patchType").and_then(Value::as_str), may_change)?;
     }
-    let decoded =
-        base64::engine::general_purpose::STANDARD.decode(patch).map_err(|error| format!("response.patch is no base64: {error}"))?;
     let status = response.get("status").filter(|status| !status.is_null());
     let status = status.map(Status::decode_value).transpose().map_err(|error| format!("response.status: {error}"))?;
     let texts =
@@ -88,13 +86,25 @@ pub fn answer(bytes: &[u8], version: &str, uid: &str, may_change: bool) -> Resul
     Ok(Answer {
         is_allowed: response.get("allowed").and_then(Value::as_bool).unwrap_or(false),
         status,
-        patch: Some(decoded).filter(|patch| may_change && !patch.is_empty()),
+        patch: Some(patch).filter(|patch| may_change && !patch.is_empty()),
         warnings: texts("warnings").collect(),
         annotations: annotations.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect(),
     })
 }
 
-fn check_patch(patch: &str, kind: Option<&str>, may_change: bool) -> Result<(), String> {
+/// As Go reads bytes: base64, which may be broken into lines, or a list of numbers, which webhooks made with kube-rs send.
+fn bytes_of(value: &Value) -> Result<Vec<u8>, String> {
+    match value {
+        Value::Null => Ok(Vec::new()),
+        Value::String(text) => base64::engine::general_purpose::STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|e| e.to_string()),
+        other => {
+            let bytes = other.as_array().and_then(|list| list.iter().map(|byte| u8::try_from(byte.as_u64()?).ok()).collect());
+            bytes.ok_or_else(|| "it is neither a text nor a list of bytes".to_owned())
+        }
+    }
+}
+
+fn check_patch(patch: &[u8], kind: Option<&str>, may_change: bool) -> Result<(), String> {
     let why = match (patch.is_empty(), kind) {
         (true, None) => return Ok(()),
         (false, _) if !may_change => "validating webhook may not return response.patch",

@@ -207,3 +207,31 @@ async fn the_status_tells_of_fields_that_are_not_there() {
     assert_eq!((warnings.len(), &warnings[0]["fieldRef"]), (1, &json!("spec.validations[1].expression")));
     assert!(warnings[0]["warning"].as_str().unwrap().contains("undefined field 'nothing'"), "{warnings:?}");
 }
+
+#[tokio::test]
+async fn a_patch_whose_test_fails_is_left_out() {
+    let server = server().await;
+    let expression =
+        "[JSONPatch{op: 'add', path: '/metadata/labels', value: {'seen': 'yes'}}, JSONPatch{op: 'test', path: '/data/a', value: 'x'}]";
+    let spec = json!({"reinvocationPolicy": "Never", "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}]});
+    server.policy("mutatingadmission", "tested", spec, json!({})).await;
+    for (name, data, expected) in [("a", json!({"a": "x"}), json!({"seen": "yes"})), ("b", json!({"a": "y"}), Value::Null)] {
+        let (code, made) = server.post(MAPS, map(name, data)).await;
+        assert_eq!((code, &made["metadata"]["labels"]), (201, &expected), "{made}");
+    }
+    assert_eq!(server.post(MAPS, map("c", Value::Null)).await.0, 422, "there is no data to look into");
+}
+
+#[tokio::test]
+async fn reviews_pass_a_policy_about_everything() {
+    let server = server().await;
+    let rule = json!({"operations": ["CREATE"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*"]});
+    let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "has(object.metadata.labels)"}]});
+    server.make(&format!("{REGISTRATION}/validatingadmissionpolicies"), json!({"metadata": {"name": "all"}, "spec": spec})).await;
+    let binding = json!({"metadata": {"name": "all"}, "spec": {"policyName": "all", "validationActions": ["Deny"]}});
+    server.make(&format!("{REGISTRATION}/validatingadmissionpolicybindings"), binding).await;
+    assert_eq!(server.post(MAPS, map("a", json!({}))).await.0, 422);
+    assert_eq!(server.post("/apis/authentication.k8s.io/v1/tokenreviews", json!({"spec": {"token": "a"}})).await.0, 201);
+    let review = json!({"spec": {"user": "jo", "nonResourceAttributes": {"verb": "get", "path": "/"}}});
+    assert_eq!(server.post("/apis/authorization.k8s.io/v1/subjectaccessreviews", review).await.0, 201);
+}

@@ -396,3 +396,66 @@ async fn an_expired_certificate_is_named() {
     let message = refused["message"].as_str().unwrap();
     assert!(code == 500 && message.contains("old.example.com") && message.contains("x509: certificate has expired"), "{message}");
 }
+
+#[tokio::test]
+async fn patches_are_read_as_go_reads_them() {
+    let server = server().await;
+    let (hook, _) = hook(|_, request| {
+        let encoded = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
+        let change = r#"[{"op": "add", "path": "/data/a", "value": "changed"}]"#;
+        let patch = match request["name"].as_str().unwrap() {
+            "numbers" => json!(change.as_bytes()),
+            "lines" => json!(format!("{}\n{}\n", &encoded(change)[..60], &encoded(change)[60..])),
+            "null" => json!(encoded("null")),
+            _ => json!(encoded("{}")),
+        };
+        json!({"allowed": true, "patchType": "JSONPatch", "patch": patch})
+    })
+    .await;
+    server.register(MUTATING, "odd", &hook, json!({})).await;
+    for (name, expected) in [("numbers", "changed"), ("lines", "changed"), ("null", "b")] {
+        let (code, made) = server.post(MAPS, map(name)).await;
+        assert_eq!((code, &made["data"]["a"]), (201, &json!(expected)), "{made}");
+    }
+    assert_eq!(server.delete(&format!("{MAPS}/null")).await.0, 200);
+    let (code, refused) = server.post(MAPS, map("nonsense")).await;
+    assert!(code == 500 && refused["message"].as_str().unwrap().contains("received undecodable patch in webhook response"), "{refused}");
+    server.unregister(MUTATING, "odd").await;
+    server.register(MUTATING, "odd", &hook, json!({"failurePolicy": "Ignore"})).await;
+    assert_eq!(server.post(MAPS, map("nonsense")).await.0, 201);
+}
+
+#[tokio::test]
+async fn selectors_see_the_labels_that_the_webhook_would_see() {
+    let server = server_with(|options| options.admission.disable_admission_plugins = vec!["ServiceAccount".into()]).await;
+    let pod = json!({"metadata": {"name": "a", "labels": {"skip": "yes"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let core = "/api/v1/namespaces/default";
+    server.0.make(&format!("{core}/pods"), pod.clone()).await;
+    server.0.make(&format!("{core}/replicationcontrollers"), json!({"metadata": pod["metadata"], "spec": {"template": pod}})).await;
+    let (hook, asked) = hook(|_, _| json!({"allowed": false})).await;
+    let rules = json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/exec", "*/scale"]}]);
+    let selector = json!({"matchExpressions": [{"key": "skip", "operator": "DoesNotExist"}]});
+    server.register(VALIDATING, "no", &hook, json!({"rules": rules, "objectSelector": selector})).await;
+    server.post(&format!("{core}/pods/a/exec?command=id&stdout=true"), Value::Null).await;
+    assert!(asked.lock().is_empty());
+    let scale = format!("{core}/replicationcontrollers/a/scale");
+    assert_eq!(server.send(Method::PATCH, &scale, "application/merge-patch+json", json!({"spec": {"replicas": 2}})).await.0, 400);
+}
+
+/// Sidecar injectors take for granted what Go writes of an empty struct.
+#[tokio::test]
+async fn patches_find_what_upstream_would_have_sent() {
+    let server = server_with(|options| options.admission.disable_admission_plugins = vec!["ServiceAccount".into()]).await;
+    let (hook, _) = hook(|_, _| {
+        patch(json!([{"op": "add", "path": "/spec/containers/0/resources/limits", "value": {"cpu": "1"}},
+            {"op": "add", "path": "/spec/securityContext/fsGroup", "value": 1},
+            {"op": "add", "path": "/spec/containers/-", "value": {"name": "side", "image": "i", "resources": {}, "env": null}},
+            {"op": "add", "path": "/metadata/creationTimestamp", "value": null}, {"op": "remove", "path": "/status"}]))
+    })
+    .await;
+    let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}]);
+    server.register(MUTATING, "inject", &hook, json!({"rules": rules})).await;
+    let pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let (code, made) = server.post("/api/v1/namespaces/default/pods", pod).await;
+    assert_eq!((code, &made["spec"]["containers"][0]["resources"]["requests"]), (201, &json!({"cpu": "1"})), "{made}");
+}
