@@ -63,7 +63,11 @@ impl LogFile {
     pub fn write(&self, lines: &[u8]) -> io::Result<()> {
         let mut open = self.open.lock();
         if open.size > 0 && open.size.saturating_add(lines.len() as u64) > self.keeping.max_bytes {
-            fs::rename(&self.path, self.aside())?;
+            match fs::rename(&self.path, self.aside()) {
+                // Somebody has moved or deleted it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                moved => moved?,
+            }
             *open = Open::new(&self.path)?;
             self.tidy_later();
         }
@@ -184,5 +188,16 @@ mod tests {
         fs::write(folder.join("audit-of-somebody-else.log"), "").unwrap();
         tidy(&path, "audit", ".log", &Keeping::new(1, 0, 30, false)).unwrap();
         assert_eq!(names(folder), [left[0].as_str(), "audit-of-somebody-else.log", "audit.log"]);
+    }
+
+    #[test]
+    fn a_file_that_was_taken_away_is_followed_by_a_new_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit.log");
+        let log = LogFile::open(&path, Keeping { max_bytes: 10, ..Keeping::new(0, 0, 0, false) }).unwrap();
+        log.write(b"first\n").unwrap();
+        fs::remove_file(&path).unwrap();
+        log.write(b"second\n").unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "second\n");
     }
 }
