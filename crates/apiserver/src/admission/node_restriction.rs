@@ -7,25 +7,27 @@ use api::StatusError;
 use api::authentication::v1::TokenRequest;
 use api::certificates::v1::CertificateSigningRequest;
 use api::certificates::v1beta1::{PodCertificateRequest, PodCertificateRequestSpec};
-use api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use api::resource::v1::ResourceSlice;
 use api::storage::v1::CSIDriver;
 use base::Boxed;
 
 use super::{AdmissionRequest, Operation, Plugin, certificates, forbid};
 use crate::Objects;
-use crate::auth::node_name;
+use crate::auth::{Attributes, Authorizer, node_name};
 use crate::pod_refs::{MIRROR, all_refs};
 
 pub struct NodeRestriction {
     objects: Objects,
+    /// Who may allow a node other audiences than those of its pods' volumes; `None`: it may ask for any.
+    audiences: Option<Arc<dyn Authorizer>>,
 }
 
 type Checked = Result<(), StatusError>;
 
 impl NodeRestriction {
-    pub fn new(objects: Objects) -> Self {
-        Self { objects }
+    pub fn new(objects: Objects, audiences: Option<Arc<dyn Authorizer>>) -> Self {
+        Self { objects, audiences }
     }
 
     fn pod(&self, node: &str, request: &AdmissionRequest<'_>) -> Checked {
@@ -68,7 +70,7 @@ impl NodeRestriction {
         }
     }
 
-    fn token(&self, node: &str, request: &AdmissionRequest<'_>) -> Checked {
+    async fn token(&self, node: &str, request: &AdmissionRequest<'_>) -> Checked {
         let Some(token) = request.get::<TokenRequest>() else { return Ok(()) };
         let spec = token.spec.as_ref();
         let reference = spec.and_then(|s| s.bound_object_ref.as_ref());
@@ -97,13 +99,23 @@ impl NodeRestriction {
         if pod.spec.as_ref().and_then(|s| s.node_name.as_deref()) != Some(node) {
             return Err(forbid(request, "node requested token bound to a pod scheduled on a different node"));
         }
-        let audiences = spec.and_then(|s| s.audiences.as_deref()).unwrap_or_default();
-        match audiences {
-            [] => Ok(()),
-            [audience] if self.is_audience(&pod, audience) => Ok(()),
-            [audience] => Err(forbid(request, format!("audience {audience:?} not found in pod spec volume"))),
-            _ => Err(forbid(request, "node may only request 0 or 1 audiences")),
+        let Some(authorizer) = &self.audiences else { return Ok(()) };
+        let audience = match spec.and_then(|s| s.audiences.as_deref()).unwrap_or_default() {
+            [] => "",
+            [audience] => audience,
+            _ => return Err(forbid(request, "node may only request 0 or 1 audiences")),
+        };
+        if self.is_audience(&pod, audience) {
+            return Ok(());
         }
+        // No volume names that of a credential provider.
+        let verb = "request-serviceaccounts-token-audience";
+        let (namespace, name, asked) = (request.namespace, request.name, Attributes::of_path(request.user, verb, ""));
+        let asked = Attributes { is_resource: true, version: "v1", resource: audience, namespace, name, ..asked };
+        if authorizer.authorize(&asked).await.is_allowed() {
+            return Ok(());
+        }
+        Err(forbid(request, format!("{} is not authorized to request tokens for audience {audience:?}", request.user.name)))
     }
 
     /// A node has keys certified for its own pods only.
@@ -118,18 +130,23 @@ impl NodeRestriction {
         certified(node, spec, &pod).map_err(|cause| forbid(request, cause))
     }
 
-    /// Whether the pod's volumes or a CSI driver ask for tokens of this audience.
+    /// Whether the pod's volumes or their CSI drivers ask for tokens of this audience.
     fn is_audience(&self, pod: &Pod, audience: &str) -> bool {
-        let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
-        let sources = volumes.filter_map(|v| v.projected.as_ref()).flat_map(|p| p.sources.iter().flatten());
+        let volumes = || pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
+        let sources = volumes().filter_map(|v| v.projected.as_ref()).flat_map(|p| p.sources.iter().flatten());
         let mut tokens = sources.filter_map(|s| s.service_account_token.as_ref());
+        let asks = |driver: &str| {
+            let driver = self.objects.get::<CSIDriver>(None, driver);
+            driver.is_some_and(|driver| driver.spec.token_requests.iter().flatten().any(|t| t.audience == audience))
+        };
+        let driver_of = |claim: &String| {
+            let claim = self.objects.get::<PersistentVolumeClaim>(pod.metadata.namespace.as_deref(), claim)?;
+            let volume = self.objects.get::<PersistentVolume>(None, claim.spec.as_ref()?.volume_name.as_deref()?)?;
+            Some(volume.spec.as_ref()?.csi.as_ref()?.driver.clone())
+        };
         tokens.any(|t| t.audience.as_deref().unwrap_or_default() == audience)
-            || audience.is_empty()
-            || self
-                .objects
-                .list::<CSIDriver>(None)
-                .iter()
-                .any(|driver| driver.spec.token_requests.iter().flatten().any(|t| t.audience == audience))
+            || volumes().filter_map(|v| v.csi.as_ref()).any(|csi| asks(&csi.driver))
+            || all_refs(pod).claims.iter().filter_map(driver_of).any(|driver| asks(&driver))
     }
 }
 
@@ -236,6 +253,11 @@ fn node_object(node: &str, request: &AdmissionRequest<'_>) -> Checked {
             let taints = |node: &Node| node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
             if taints(new) != taints(old) {
                 return Err(forbid(request, format!("node {node:?} is not allowed to modify taints")));
+            }
+            // With an owner that does not exist the garbage collector would delete it, and it could come back without its taints.
+            if new.metadata.owner_references.as_deref().unwrap_or_default() != old.metadata.owner_references.as_deref().unwrap_or_default()
+            {
+                return Err(forbid(request, format!("node {node:?} is not allowed to modify ownerReferences")));
             }
             let bad = forbidden_labels(&labels(new), &labels(old));
             if !bad.is_empty() {
@@ -357,7 +379,7 @@ impl Plugin for NodeRestriction {
                 ("", "pods") => self.pod(node, request),
                 ("", "nodes") => node_object(node, request),
                 ("", "persistentvolumeclaims") => claim_status(node, request),
-                ("", "serviceaccounts") if request.subresource == "token" => self.token(node, request),
+                ("", "serviceaccounts") if request.subresource == "token" => self.token(node, request).await,
                 ("coordination.k8s.io", "leases") if request.namespace != "kube-node-lease" => {
                     Err(forbid(request, "can only access leases in the \"kube-node-lease\" system namespace"))
                 }

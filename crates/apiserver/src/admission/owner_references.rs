@@ -42,9 +42,9 @@ impl Plugin for OwnerReferences {
             if !writes || !request.subresource.is_empty() {
                 return Ok(());
             }
-            let Some(new) = request.new_object().and_then(|object| object.meta().owner_references.as_ref()) else { return Ok(()) };
+            let new = request.new_object().and_then(|object| object.meta().owner_references.as_ref());
             let old = request.old_object().and_then(|object| object.meta().owner_references.as_ref());
-            if old == Some(new) {
+            if old.filter(|list| !list.is_empty()) == new.filter(|list| !list.is_empty()) {
                 return Ok(());
             }
             let base = Attributes {
@@ -65,7 +65,7 @@ impl Plugin for OwnerReferences {
                 return Err(forbid(request, "cannot set an ownerRef on a resource you can't delete: "));
             }
             let known = blocking(old);
-            for owner in blocking(Some(new)).into_iter().filter(|owner| !known.contains(owner)) {
+            for owner in blocking(new).into_iter().filter(|owner| !known.contains(owner)) {
                 let (group, version) = owner.api_version.split_once('/').unwrap_or(("", &owner.api_version));
                 let Some(info) = self.objects.info_of(group, version, &owner.kind) else {
                     let cause = format!(

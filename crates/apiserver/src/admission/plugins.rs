@@ -57,7 +57,10 @@ const ALL: &[Known] = &[
     known("LimitPodHardAntiAffinityTopology", false, |_| Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
     known("LimitRanger", true, |p| Box::new(limit_ranger::LimitRanger::new(p.objects.clone()))),
     known("ServiceAccount", true, |p| Box::new(service_account::ServiceAccounts::new(p.objects.clone()))),
-    known("NodeRestriction", true, |p| Box::new(node_restriction::NodeRestriction::new(p.objects.clone()))),
+    known("NodeRestriction", true, |p| {
+        let audiences = p.features.has("ServiceAccountNodeAudienceRestriction").then(|| p.authorizer.clone());
+        Box::new(node_restriction::NodeRestriction::new(p.objects.clone(), audiences))
+    }),
     known("TaintNodesByCondition", true, |_| Box::new(taint_nodes_by_condition::TaintNodesByCondition)),
     known("AlwaysPullImages", false, |_| Box::new(always_pull_images::AlwaysPullImages)),
     told("ImagePolicyWebhook", |p| Ok(Box::new(image_policy::ImagePolicyWebhook::new(p.configuration.images.as_ref(), p.callouts)?))),

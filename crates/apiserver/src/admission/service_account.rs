@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use api::StatusError;
 use api::core::v1::{
-    ConfigMapProjection, Container, DownwardAPIProjection, DownwardAPIVolumeFile, KeyToPath, ObjectFieldSelector, Pod, PodSpec,
-    ProjectedVolumeSource, ServiceAccount, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
+    ConfigMapProjection, Container, DownwardAPIProjection, DownwardAPIVolumeFile, EnvFromSource, EnvVar, KeyToPath, ObjectFieldSelector,
+    Pod, PodSpec, ProjectedVolumeSource, ServiceAccount, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
 };
+use api::features::boolean;
 use base::Boxed;
 use rand::Rng;
 
@@ -84,25 +85,30 @@ fn is_mirror(pod: &Pod) -> bool {
 /// Secrets that an account with the annotation does not list may not be used by its pods.
 fn check_secrets(account: &ServiceAccount, pod: &Pod) -> Result<(), String> {
     let enforced = account.metadata.annotations.as_ref().and_then(|a| a.get(ENFORCE_MOUNTABLE_SECRETS));
-    if enforced.is_none_or(|value| value != "true") {
-        return Ok(());
-    }
+    let Some(spec) = pod.spec.as_ref().filter(|_| enforced.and_then(|value| boolean(value)) == Some(true)) else { return Ok(()) };
     let name = account.metadata.name.as_deref().unwrap_or_default();
-    let listed: Vec<&str> = account.secrets.iter().flatten().filter_map(|s| s.name.as_deref()).collect();
-    let pull: Vec<&str> = account.image_pull_secrets.iter().flatten().map(|s| s.name.as_str()).collect();
-    let refs = all_refs(pod);
-    let of_pod: Vec<&str> = pod.spec.iter().flat_map(|s| s.image_pull_secrets.iter().flatten()).map(|s| s.name.as_str()).collect();
-    for (at, secret) in of_pod.iter().enumerate() {
-        if !pull.contains(secret) {
-            return Err(format!(
-                "imagePullSecrets[{at}].name=\"{secret}\" is not allowed because service account {name} does not reference that imagePullSecret"
-            ));
+    let because = format!("is not allowed because service account {name} does not reference that");
+    let check = |secret: &str, what: &str| match account.secrets.iter().flatten().any(|listed| listed.name.as_deref() == Some(secret)) {
+        true => Ok(()),
+        false => Err(format!("{what} secret.secretName=\"{secret}\" {because} secret")),
+    };
+    let container = |kind: &str, name: &str, env: &Option<Vec<EnvVar>>, sources: &Option<Vec<EnvFromSource>>| {
+        for (var, secret) in env.iter().flatten().filter_map(|var| Some((&var.name, var.value_from.as_ref()?.secret_key_ref.as_ref()?))) {
+            check(&secret.name, &format!("{kind} {name} with envVar {var} referencing"))?;
         }
+        let mut secrets = sources.iter().flatten().filter_map(|source| source.secret_ref.as_ref());
+        secrets.try_for_each(|secret| check(&secret.name, &format!("{kind} {name} with envFrom referencing")))
+    };
+    // They come later, when the list may be another one.
+    if let Some(added) = spec.ephemeral_containers.as_ref().filter(|added| !added.is_empty()) {
+        return added.iter().try_for_each(|c| container("ephemeral container", &c.name, &c.env, &c.env_from));
     }
-    match refs.secrets.iter().find(|s| !listed.contains(&s.as_str()) && !of_pod.contains(&s.as_str())) {
-        Some(secret) => Err(format!(
-            "volume with secret.secretName=\"{secret}\" is not allowed because service account {name} does not reference that secret"
-        )),
+    spec.volumes.iter().flatten().filter_map(|v| v.secret.as_ref()?.secret_name.as_ref()).try_for_each(|s| check(s, "volume with"))?;
+    spec.init_containers.iter().flatten().try_for_each(|c| container("init container", &c.name, &c.env, &c.env_from))?;
+    spec.containers.iter().try_for_each(|c| container("container", &c.name, &c.env, &c.env_from))?;
+    let mut pulls = spec.image_pull_secrets.iter().flatten().enumerate();
+    match pulls.find(|(_, secret)| !account.image_pull_secrets.iter().flatten().any(|listed| listed == *secret)) {
+        Some((at, secret)) => Err(format!("imagePullSecrets[{at}].name=\"{}\" {because} imagePullSecret", secret.name)),
         None => Ok(()),
     }
 }
@@ -186,9 +192,6 @@ impl Plugin for ServiceAccounts {
                 let cause = format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
                 return Err(forbid(request, cause));
             };
-            if let Err(cause) = request.get::<Pod>().map_or(Ok(()), |pod| check_secrets(&account, pod)) {
-                return Err(forbid(request, cause));
-            }
             let Some(spec) = request.get_mut::<Pod>().and_then(|pod| pod.spec.as_mut()) else { return Ok(()) };
             spec.service_account = Some(name.clone());
             spec.service_account_name = Some(name);
@@ -204,13 +207,15 @@ impl Plugin for ServiceAccounts {
 
     fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
-            if request.operation != Operation::Create || !request.is("", "pods") {
-                return Ok(());
+            let is_new = request.operation == Operation::Create && request.is("", "pods");
+            let Some(pod) = request.get::<Pod>().filter(|_| is_new || request.subresource == "ephemeralcontainers") else { return Ok(()) };
+            if is_mirror(pod) {
+                return check_mirror(request, pod);
             }
-            match request.get::<Pod>() {
-                Some(pod) if is_mirror(pod) => check_mirror(request, pod),
-                _ => Ok(()),
-            }
+            // Only now, as webhooks may have added secrets.
+            let name = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or_default();
+            let account = self.find(request.namespace, name).await?;
+            account.map_or(Ok(()), |account| check_secrets(&account, pod)).map_err(|cause| forbid(request, cause))
         })
     }
 }

@@ -200,12 +200,13 @@ impl NodeAuthorizer {
     fn secret_of_volume(&self, node: &str, namespace: &str, secret: &str) -> bool {
         self.objects.list::<PersistentVolume>(None).iter().any(|volume| {
             let Some((claim_namespace, claim)) = claim_of(volume) else { return false };
-            let csi = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
-            let secrets = csi.into_iter().flat_map(|csi| {
-                [&csi.node_publish_secret_ref, &csi.node_stage_secret_ref, &csi.node_expand_secret_ref].into_iter().flatten()
-            });
-            let mut named = secrets.filter(|s| s.name.as_deref() == Some(secret));
-            named.any(|s| s.namespace.as_deref() == Some(namespace)) && self.is_related(node, What::Claim, claim_namespace, claim)
+            let Some(spec) = &volume.spec else { return false };
+            let of_csi =
+                spec.csi.iter().flat_map(|csi| [&csi.node_publish_secret_ref, &csi.node_stage_secret_ref, &csi.node_expand_secret_ref]);
+            let others = spec.iscsi.iter().map(|v| &v.secret_ref).chain(spec.flex_volume.iter().map(|v| &v.secret_ref));
+            let mut named = of_csi.chain(others).flatten().filter(|s| s.name.as_deref() == Some(secret));
+            named.any(|s| s.namespace.as_deref().filter(|own| !own.is_empty()).unwrap_or(claim_namespace) == namespace)
+                && self.is_related(node, What::Claim, claim_namespace, claim)
         })
     }
 }

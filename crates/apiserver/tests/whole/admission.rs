@@ -184,3 +184,18 @@ async fn a_claim_outside_a_later_range_can_go() {
     assert_eq!(code, 200, "{answer}");
     assert_eq!(server.page(&claim).await.0, 404);
 }
+
+#[tokio::test]
+async fn pods_keep_to_the_secrets_of_their_account() {
+    let server = start_in(|_, _| {}).await;
+    let meta = json!({"name": "sa", "annotations": {"kubernetes.io/enforce-mountable-secrets": "True"}});
+    server.make("/api/v1/namespaces/default/serviceaccounts", json!({"metadata": meta, "imagePullSecrets": [{"name": "pull"}]})).await;
+    let pods = "/api/v1/namespaces/default/pods";
+    let because = r#"secret.secretName="pull" is not allowed because service account sa does not reference that secret"#;
+    let mounts = json!({"serviceAccountName": "sa", "imagePullSecrets": [{"name": "pull"}], "volumes": [{"name": "v", "secret": {"secretName": "pull"}}]});
+    assert_eq!(post(&server, pods, pod("a", mounts)).await.1["message"], format!(r#"pods "a" is forbidden: volume with {because}"#));
+    server.make(pods, pod("a", json!({"serviceAccountName": "sa"}))).await;
+    let debug = json!({"spec": {"ephemeralContainers": [{"name": "d", "image": "a", "envFrom": [{"secretRef": {"name": "pull"}}]}]}});
+    let (_, refused, _) = server.send(Method::PATCH, &format!("{pods}/a/ephemeralcontainers"), "application/merge-patch+json", debug).await;
+    assert_eq!(refused["message"], format!(r#"pods "a" is forbidden: ephemeral container d with envFrom referencing {because}"#));
+}

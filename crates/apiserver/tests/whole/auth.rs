@@ -9,14 +9,14 @@ use api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use apiserver::{ApiServer, Options};
 use bytes::Bytes;
 use client::{Client, InProcessUser};
-use http::Request;
+use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use store::{Engine, EngineOptions};
 use tower::ServiceExt;
 
-use crate::server::{Running, start};
+use crate::server::{Running, start, start_in};
 
 struct Server(Running);
 
@@ -249,6 +249,8 @@ async fn nodes_keep_to_their_own() {
     assert!(nodes.create(&PostParams::default(), &from(json!({"metadata": {"name": "n2"}}))).await.is_err());
     let label = Patch::Merge(json!({"metadata": {"labels": {"node-restriction.kubernetes.io/x": "y"}}}));
     assert!(message(nodes.patch("n1", &PatchParams::default(), &label).await).contains("is not allowed to modify labels"));
+    let owner = Patch::Merge(json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": "x", "uid": "x"}]}}));
+    assert!(message(nodes.patch("n1", &PatchParams::default(), &owner).await).ends_with("is not allowed to modify ownerReferences"));
 }
 
 #[tokio::test]
@@ -303,4 +305,136 @@ async fn quotas_are_charged() {
     assert_eq!((used().await["pods"].0.as_str(), used().await["count/secrets"].0.as_str()), ("1", "5"));
     let refused = message(server.create::<Pod>(&root, "team", pod("q", None)).await);
     assert_eq!(refused, "pods \"q\" is forbidden: exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=1");
+}
+
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+
+impl Server {
+    /// A role of the user's name, bound to it; `place` is `cluster` or `namespaces/NAME/`.
+    async fn grant(&self, place: &str, user: &str, rules: Value) {
+        self.0.make(&format!("{RBAC}/{place}roles"), json!({"metadata": {"name": user}, "rules": rules})).await;
+        let role = json!({"kind": if place == "cluster" { "ClusterRole" } else { "Role" }, "name": user});
+        let binding = json!({"metadata": {"name": user}, "roleRef": role, "subjects": [{"kind": "User", "name": user}]});
+        self.0.make(&format!("{RBAC}/{place}rolebindings"), binding).await;
+    }
+}
+
+#[tokio::test]
+async fn labels_of_roles_are_rights() {
+    let server = server().await;
+    let rules = json!([{"apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"], "verbs": ["patch"]}]);
+    server.grant("cluster", "jo", rules).await;
+    let roles = Api::<ClusterRole>::all(server.client("jo", &[]));
+    let patch = async |name: &str, change: Value| roles.patch(name, &PatchParams::default(), &Patch::Merge(change)).await;
+    let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
+    assert!(message(patch("cluster-admin", label).await).contains("not currently held"));
+    let emptied = json!({"aggregationRule": null, "rules": null});
+    assert!(message(patch("view", emptied).await).ends_with("must have cluster-admin privileges to use the aggregationRule"));
+    patch("cluster-admin", json!({"metadata": {"finalizers": ["example.com/held"]}})).await.unwrap();
+}
+
+#[tokio::test]
+async fn rights_follow_each_change() {
+    let server = server().await;
+    let may =
+        async |namespace: &str| Api::<Pod>::namespaced(server.client("jo", &[]), namespace).list(&ListParams::default()).await.is_ok();
+    let change = async |method: Method, collection: &str, body: Value| {
+        let path = format!("{RBAC}/{collection}");
+        assert_eq!(server.0.send(method, &format!("{path}/jo"), "application/merge-patch+json", body).await.0, 200);
+        server.0.page(&path).await;
+    };
+    let rules = json!([{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]);
+    for name in ["a", "b"] {
+        server.namespace(name).await;
+        assert!(!may(name).await);
+        server.grant(&format!("namespaces/{name}/"), "jo", rules.clone()).await;
+        assert!(may(name).await);
+    }
+    change(Method::PATCH, "namespaces/a/roles", json!({"rules": null})).await;
+    assert_eq!((may("a").await, may("b").await), (false, true));
+    server.0.ask(Method::DELETE, &format!("{RBAC}/namespaces/b/rolebindings"), &[], "").await;
+    server.0.page(&format!("{RBAC}/rolebindings")).await;
+    assert!(!may("b").await);
+    let binding =
+        json!({"metadata": {"name": "jo"}, "roleRef": {"kind": "ClusterRole", "name": "jo"}, "subjects": [{"kind": "User", "name": "jo"}]});
+    server.0.make(&format!("{RBAC}/namespaces/b/rolebindings"), binding).await;
+    assert!(!may("b").await);
+    server.grant("cluster", "jo", rules).await;
+    assert!(may("a").await);
+    change(Method::PATCH, "clusterrolebindings", json!({"subjects": null})).await;
+    assert_eq!((may("a").await, may("b").await), (false, true));
+    change(Method::PATCH, "clusterroles", json!({"rules": null})).await;
+    assert!(!may("b").await);
+}
+
+#[tokio::test]
+async fn nodes_get_what_the_volumes_of_their_pods_need() {
+    let server = server().await;
+    server.namespace("team").await;
+    let (team, size) = ("/api/v1/namespaces/team", json!({"storage": "1"}));
+    for name in ["inline", "claimed", "unused"] {
+        let driver = json!({"metadata": {"name": name}, "spec": {"tokenRequests": [{"audience": name}]}});
+        server.0.make("/apis/storage.k8s.io/v1/csidrivers", driver).await;
+    }
+    let iscsi = json!({"targetPortal": "192.0.2.1", "iqn": "iqn.2026-01.com.example:a", "lun": 0, "secretRef": {"name": "chap"}});
+    let mut mine = pod("p", Some("n1"));
+    let mut volumes = vec![json!({"name": "inline", "csi": {"driver": "inline"}})];
+    for (name, source) in [("csi", json!({"driver": "claimed", "volumeHandle": "a"})), ("iscsi", iscsi)] {
+        let spec =
+            json!({name: source, "capacity": size, "accessModes": ["ReadWriteOnce"], "claimRef": {"namespace": "team", "name": name}});
+        server.0.make("/api/v1/persistentvolumes", json!({"metadata": {"name": name}, "spec": spec})).await;
+        let spec = json!({"volumeName": name, "resources": {"requests": size}, "accessModes": ["ReadWriteOnce"]});
+        server.0.make(&format!("{team}/persistentvolumeclaims"), json!({"metadata": {"name": name}, "spec": spec})).await;
+        volumes.push(json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+    }
+    (mine["spec"]["volumes"], mine["spec"]["automountServiceAccountToken"]) = (volumes.into(), false.into());
+    let made = server.0.make(&format!("{team}/pods"), mine).await;
+    server.0.make(&format!("{team}/secrets"), json!({"metadata": {"name": "chap"}})).await;
+    Api::<Secret>::namespaced(server.node("n1"), "team").get("chap").await.unwrap();
+
+    let rules = json!([{"apiGroups": [""], "resources": ["api://registry"], "verbs": ["request-serviceaccounts-token-audience"]}]);
+    server.grant("cluster", "system:node:n1", rules).await;
+    let accounts = Api::<ServiceAccount>::namespaced(server.node("n1"), "team");
+    let token = async |audiences: &[&str]| {
+        let bound = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": made["metadata"]["uid"]});
+        let request = from(json!({"spec": {"audiences": audiences, "boundObjectRef": bound}}));
+        accounts.create_token_request("default", &PostParams::default(), &request).await
+    };
+    for audience in ["inline", "claimed", "api://registry"] {
+        token(&[audience]).await.unwrap();
+    }
+    assert!(message(token(&["unused"]).await).ends_with(r#"system:node:n1 is not authorized to request tokens for audience "unused""#));
+    assert!(message(token(&[]).await).ends_with(r#"for audience """#), "the pod has no token for the API");
+}
+
+#[tokio::test]
+async fn a_certificate_that_is_refused_is_not_anonymous() {
+    let now = base::clock::now();
+    let server = start_in(|options, folder| {
+        std::fs::write(folder.join("ca.crt"), pki::Authority::create("own", now).unwrap().certificate_pem).unwrap();
+        std::fs::write(folder.join("tokens"), "secret,jo,1").unwrap();
+        (options.auth.client_ca_file, options.auth.token_auth_file) = (Some(folder.join("ca.crt")), Some(folder.join("tokens")));
+        options.auth.authorization_mode = vec!["RBAC".into()];
+    })
+    .await;
+    let (pem, _) = pki::Authority::create("other", now).unwrap().issue(&pki::Leaf::client("jo", None), now).unwrap();
+    let peer = apiserver::auth::PeerCertificates(Arc::from([pki::Certificate::from_pem(&pem).unwrap().der]));
+    for (authorization, expected) in [("", 401), ("Bearer secret", 200)] {
+        let request = Request::get("/api").extension(peer.clone()).header("authorization", authorization);
+        assert_eq!(server.service.clone().oneshot(request.body(Full::new(Bytes::new())).unwrap()).await.unwrap().status(), expected);
+    }
+}
+
+#[tokio::test]
+async fn owners_are_taken_away_only_by_who_may_delete() {
+    let options = |options: &mut Options| {
+        options.auth.authorization_mode = vec!["RBAC".into()];
+        options.admission.enable_admission_plugins = vec!["OwnerReferencesPermissionEnforcement".into()];
+    };
+    let server = Server(start(options).await);
+    server.grant("cluster", "jo", json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["patch"]}])).await;
+    let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": "x", "uid": "x"}]);
+    server.0.make("/api/v1/namespaces/default/secrets", json!({"metadata": {"name": "a", "ownerReferences": owners}})).await;
+    let (secrets, free) = (Api::<Secret>::namespaced(server.client("jo", &[]), "default"), json!({"metadata": {"ownerReferences": null}}));
+    assert!(message(secrets.patch("a", &PatchParams::default(), &Patch::Merge(free)).await).contains("on a resource you can't delete"));
 }

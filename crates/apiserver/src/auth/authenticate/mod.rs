@@ -76,6 +76,7 @@ impl Chain {
         if let Some(user) = parts.extensions.get::<client::InProcessUser>() {
             return Ok(self.in_process_user(user));
         }
+        let mut is_refused = false;
         if let Some(peer) = parts.extensions.get::<PeerCertificates>()
             && !peer.0.is_empty()
         {
@@ -85,12 +86,17 @@ impl Chain {
             if let Some(user) = self.certificates.as_ref().and_then(|certificates| certificates.user(peer)) {
                 return Ok(user);
             }
+            is_refused = self.certificates.is_some();
         }
         if let Some(token) = bearer_token(&parts.headers) {
             return self.tokens.user(token).await.ok_or_else(StatusError::unauthorized);
         }
         if let Some(token) = websocket_token::take(&mut parts.headers)? {
             return self.tokens.user(&token).await.ok_or_else(StatusError::unauthorized);
+        }
+        // An expired or foreign certificate makes nobody anonymous: clients fetch new credentials on 401 only.
+        if is_refused {
+            return Err(StatusError::unauthorized());
         }
         // The configuration file knows better than the flag, but nobody without a name gets what AlwaysAllow gives.
         let is_admitted = self.tokens.issuers.admits_anonymous(parts.uri.path()).unwrap_or(true);

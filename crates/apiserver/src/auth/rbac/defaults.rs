@@ -60,13 +60,13 @@ const EDIT: &[Rule] = &[
     on("impersonate", "core", "serviceaccounts"),
     on(WRITE, "core", "pods pods/attach pods/exec pods/portforward pods/proxy"),
     on("create", "core", "pods/eviction"),
-    on("patch update", "core", "pods/resize"),
     on(
         WRITE,
         "core",
-        "configmaps events persistentvolumeclaims replicationcontrollers replicationcontrollers/scale secrets serviceaccounts services services/proxy",
+        "configmaps persistentvolumeclaims replicationcontrollers replicationcontrollers/scale secrets serviceaccounts services services/proxy",
     ),
     on("create", "core", "serviceaccounts/token"),
+    on(WRITE, "core events.k8s.io", "events"),
     on(
         WRITE,
         "apps",
@@ -94,9 +94,10 @@ const VIEW: &[Rule] = &[
     on(
         READ,
         "core",
-        "bindings events limitranges namespaces/status pods/log pods/status replicationcontrollers/status resourcequotas resourcequotas/status",
+        "bindings limitranges namespaces/status pods/log pods/status replicationcontrollers/status resourcequotas resourcequotas/status",
     ),
     on(READ, "core", "namespaces"),
+    on(READ, "core events.k8s.io", "events"),
     on(READ, DISCOVERY, "endpointslices"),
     on(
         READ,
@@ -132,7 +133,8 @@ const CONTROLLER_MANAGER: &[Rule] = &[
 const SCHEDULER: &[Rule] = &[
     EVENTS,
     on("create", COORDINATION, "leases"),
-    named("get update", COORDINATION, "leases", "kube-scheduler"),
+    named("get list update watch", COORDINATION, "leases", "kube-scheduler"),
+    on(READ_WRITE, COORDINATION, "leasecandidates"),
     on(READ, "core", "nodes"),
     on("delete get list watch", "core", "pods"),
     on("create", "core", "bindings pods/binding"),
@@ -165,7 +167,13 @@ const GATED: &[(&str, &[Rule])] = &[
 const SMALL: &[(&str, &[Rule])] = &[
     ("cluster-admin", &[on("*", "*", "*"), urls("*", "*")]),
     ("system:discovery", &[urls("get", "/api /api/* /apis /apis/* /healthz /livez /openapi /openapi/* /readyz /version /version/")]),
-    ("system:monitoring", &[urls("get", "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz")]),
+    (
+        "system:monitoring",
+        &[
+            urls("get", "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz"),
+            on("get", "core", "nodes/metrics"),
+        ],
+    ),
     (
         "system:basic-user",
         &[
@@ -227,7 +235,10 @@ const SMALL: &[(&str, &[Rule])] = &[
         "system:certificates.k8s.io:kube-apiserver-client-kubelet-approver",
         &[named("approve", CERTIFICATES, "signers", "kubernetes.io/kube-apiserver-client-kubelet")],
     ),
-    ("system:service-account-issuer-discovery", &[urls("get", "/.well-known/openid-configuration /openid/v1/jwks")]),
+    (
+        "system:service-account-issuer-discovery",
+        &[urls("get", "/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/")],
+    ),
     (
         "system:node-proxier",
         &[
@@ -239,6 +250,8 @@ const SMALL: &[(&str, &[Rule])] = &[
         ],
     ),
 ];
+
+const BUNDLE_READER: &str = "system:cluster-trust-bundle-discovery";
 
 pub fn cluster_roles(features: &Features) -> Vec<ClusterRole> {
     let mut roles = vec![
@@ -256,6 +269,9 @@ pub fn cluster_roles(features: &Features) -> Vec<ClusterRole> {
         cluster_role("system:aggregated-metrics-reader", &["admin", "edit", "view"], &[on(READ, "metrics.k8s.io", "nodes pods")]),
     ];
     roles.extend(SMALL.iter().map(|(name, list)| cluster_role(name, &[], list)));
+    if features.has("ClusterTrustBundle") {
+        roles.push(cluster_role(BUNDLE_READER, &[], &[on(READ, CERTIFICATES, "clustertrustbundles")]));
+    }
     roles.extend(controllers::roles(features));
     if let Some(scheduler) = roles.iter_mut().find(|role| role.metadata.name.as_deref() == Some("system:kube-scheduler")) {
         let more = GATED.iter().filter(|(gate, _)| features.has(gate)).flat_map(|(_, list)| rules(list));
@@ -280,12 +296,16 @@ pub fn cluster_role_bindings(features: &Features) -> Vec<ClusterRoleBinding> {
         cluster_binding("system:node", vec![]),
         cluster_binding("system:service-account-issuer-discovery", vec![group("system:serviceaccounts")]),
     ];
+    if features.has("ClusterTrustBundle") {
+        bindings.push(cluster_binding(BUNDLE_READER, vec![group("system:serviceaccounts")]));
+    }
     bindings.extend(controllers::bindings(features));
     bindings
 }
 
 const SYSTEM: &str = "kube-system";
 const PUBLIC: &str = "kube-public";
+const ELECTION: Rule = on("create get list update watch", COORDINATION, "leasecandidates leases");
 
 pub fn roles() -> Vec<Role> {
     vec![
@@ -300,16 +320,12 @@ pub fn roles() -> Vec<Role> {
         role(
             SYSTEM,
             "system::leader-locking-kube-controller-manager",
-            &[
-                on("watch", "core", "configmaps"),
-                named("get update", "core", "configmaps", "kube-controller-manager"),
-                on("create get list update watch", COORDINATION, "leases"),
-            ],
+            &[on("watch", "core", "configmaps"), named("get update", "core", "configmaps", "kube-controller-manager"), ELECTION],
         ),
         role(
             SYSTEM,
             "system::leader-locking-kube-scheduler",
-            &[on("watch", "core", "configmaps"), named("get update", "core", "configmaps", "kube-scheduler")],
+            &[on("watch", "core", "configmaps"), named("get update", "core", "configmaps", "kube-scheduler"), ELECTION],
         ),
         role(
             PUBLIC,

@@ -7,6 +7,7 @@ use api::StatusError;
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef};
 use base::Boxed;
 use base::Order;
+use kinds::Object;
 
 use super::policy::{GROUP, on, urls};
 use super::rules::{compact, show, uncovered};
@@ -86,6 +87,14 @@ impl Escalation {
     }
 }
 
+/// All but what the garbage collector changes. Labels count: by one of them a role becomes a part of another.
+fn essence(object: &dyn Object) -> Vec<u8> {
+    let mut object = object.clone_object();
+    let meta = object.meta_mut();
+    (meta.owner_references, meta.finalizers, meta.managed_fields, meta.resource_version) = (None, None, None, None);
+    object.to_json()
+}
+
 fn forbid(request: &AdmissionRequest<'_>, cause: &str) -> StatusError {
     StatusError::forbidden(request.info.group, request.info.resource, request.name, cause)
 }
@@ -105,29 +114,20 @@ impl Plugin for Escalation {
             if !writes || request.info.group != GROUP || request.user.is_in(MASTERS) {
                 return Ok(());
             }
+            if request.old_object().zip(request.new_object()).is_some_and(|(old, new)| essence(old) == essence(new)) {
+                return Ok(());
+            }
             if let Some(new) = request.get::<ClusterRole>() {
-                if request.old::<ClusterRole>().is_some_and(|old| old.rules == new.rules && old.aggregation_rule == new.aggregation_rule) {
-                    return Ok(());
-                }
-                let rules = new.rules.as_deref().unwrap_or_default();
-                return self.role(request, rules, new.aggregation_rule.is_some()).await;
+                let aggregates = [Some(new), request.old()].into_iter().flatten().any(|role| role.aggregation_rule.is_some());
+                return self.role(request, new.rules.as_deref().unwrap_or_default(), aggregates).await;
             }
             if let Some(new) = request.get::<Role>() {
-                if request.old::<Role>().is_some_and(|old| old.rules == new.rules) {
-                    return Ok(());
-                }
                 return self.role(request, new.rules.as_deref().unwrap_or_default(), false).await;
             }
             if let Some(new) = request.get::<ClusterRoleBinding>() {
-                if request.old::<ClusterRoleBinding>().is_some_and(|old| old.role_ref == new.role_ref && old.subjects == new.subjects) {
-                    return Ok(());
-                }
                 return self.binding(request, &new.role_ref).await;
             }
             if let Some(new) = request.get::<RoleBinding>() {
-                if request.old::<RoleBinding>().is_some_and(|old| old.role_ref == new.role_ref && old.subjects == new.subjects) {
-                    return Ok(());
-                }
                 return self.binding(request, &new.role_ref).await;
             }
             Ok(())

@@ -1,4 +1,4 @@
-//! Roles and bindings arranged for questions: who is bound to which rules, where. Pure; made anew when one of them changes.
+//! Roles and bindings arranged for questions: who is bound to which rules, where. Pure.
 
 use std::sync::Arc;
 
@@ -28,12 +28,22 @@ struct Scope {
     groups: HashMap<String, Vec<Bound>>,
 }
 
-#[derive(Default)]
+/// Of the roles and of the bindings of a namespace: the newest revision and how many there are. Any change of them changes it.
+pub type Mark = [(i64, usize); 2];
+
+/// What one namespace has.
+struct Local {
+    mark: Mark,
+    roles: HashMap<String, Rules>,
+    scope: Scope,
+}
+
+/// A clone shares its parts.
+#[derive(Clone, Default)]
 pub struct Index {
-    cluster: Scope,
-    namespaces: HashMap<String, Scope>,
-    cluster_roles: HashMap<String, Rules>,
-    roles: HashMap<String, HashMap<String, Rules>>,
+    cluster_roles: Arc<HashMap<String, Rules>>,
+    cluster: Arc<Scope>,
+    namespaces: HashMap<String, Arc<Local>>,
 }
 
 impl Scope {
@@ -60,51 +70,58 @@ impl Scope {
 }
 
 impl Index {
-    pub fn new(
-        cluster_roles: &[Arc<ClusterRole>],
-        roles: &[Arc<Role>],
-        cluster_bindings: &[Arc<ClusterRoleBinding>],
-        bindings: &[Arc<RoleBinding>],
-    ) -> Self {
-        let mut index = Self::default();
-        for role in cluster_roles {
-            let name = role.metadata.name.clone().unwrap_or_default();
-            index.cluster_roles.insert(name, aggregated(role, cluster_roles).into());
-        }
-        for role in roles {
-            let namespace = role.metadata.namespace.clone().unwrap_or_default();
-            let rules = role.rules.clone().unwrap_or_default().into();
-            index.roles.entry(namespace).or_default().insert(role.metadata.name.clone().unwrap_or_default(), rules);
-        }
+    /// Without any bindings yet.
+    pub fn new(cluster_roles: &[Arc<ClusterRole>]) -> Self {
+        let named =
+            cluster_roles.iter().map(|role| (role.metadata.name.clone().unwrap_or_default(), aggregated(role, cluster_roles).into()));
+        Self { cluster_roles: Arc::new(named.collect()), ..Self::default() }
+    }
+
+    pub fn set_cluster_bindings(&mut self, bindings: &[Arc<ClusterRoleBinding>]) {
         let mut cluster = Scope::default();
-        for binding in cluster_bindings {
+        for binding in bindings {
             let name = format!("ClusterRoleBinding {:?}", binding.metadata.name.as_deref().unwrap_or_default());
-            let rules = index.rules_of(&binding.role_ref, "");
+            let rules = self.find(&binding.role_ref, None);
             cluster.add(binding.subjects.as_deref().unwrap_or_default(), "", &name, &binding.role_ref, &rules);
         }
-        index.cluster = cluster;
+        self.cluster = Arc::new(cluster);
+    }
+
+    pub fn set_namespace(&mut self, namespace: &str, mark: Mark, roles: Vec<Role>, bindings: &[RoleBinding]) {
+        let roles = roles.into_iter().map(|role| (role.metadata.name.unwrap_or_default(), role.rules.unwrap_or_default().into())).collect();
+        let mut scope = Scope::default();
         for binding in bindings {
-            let namespace = binding.metadata.namespace.as_deref().unwrap_or_default();
-            let rules = index.rules_of(&binding.role_ref, namespace);
+            let rules = self.find(&binding.role_ref, Some(&roles));
             let name = format!("RoleBinding {:?}", format!("{}/{namespace}", binding.metadata.name.as_deref().unwrap_or_default()));
-            let scope = index.namespaces.entry(namespace.to_owned()).or_default();
             scope.add(binding.subjects.as_deref().unwrap_or_default(), namespace, &name, &binding.role_ref, &rules);
         }
-        index
+        self.namespaces.insert(namespace.to_owned(), Arc::new(Local { mark, roles, scope }));
+    }
+
+    pub fn mark(&self, namespace: &str) -> Option<Mark> {
+        self.namespaces.get(namespace).map(|local| local.mark)
+    }
+
+    pub fn retain_namespaces(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.namespaces.retain(|name, _| is_kept(name));
     }
 
     /// The rules of a role that a binding in `namespace` names; the error says that there is none.
     pub fn rules_of(&self, role: &RoleRef, namespace: &str) -> Result<Rules, Arc<str>> {
+        self.find(role, self.namespaces.get(namespace).map(|local| &local.roles))
+    }
+
+    fn find(&self, role: &RoleRef, roles: Option<&HashMap<String, Rules>>) -> Result<Rules, Arc<str>> {
         let (found, resource) = match role.kind.as_str() {
             "ClusterRole" => (self.cluster_roles.get(&role.name), "clusterrole"),
-            _ => (self.roles.get(namespace).and_then(|roles| roles.get(&role.name)), "role"),
+            _ => (roles.and_then(|roles| roles.get(&role.name)), "role"),
         };
         found.cloned().ok_or_else(|| format!("{resource}.rbac.authorization.k8s.io {:?} not found", role.name).into())
     }
 
     fn bound<'a>(&'a self, user: &'a UserInfo, namespace: &str) -> impl Iterator<Item = &'a Bound> {
         let local = (!namespace.is_empty()).then(|| self.namespaces.get(namespace)).flatten();
-        self.cluster.of(user).chain(local.into_iter().flat_map(|scope| scope.of(user)))
+        self.cluster.of(user).chain(local.into_iter().flat_map(|local| local.scope.of(user)))
     }
 
     /// What allows it; otherwise why nothing does, which is mostly empty.

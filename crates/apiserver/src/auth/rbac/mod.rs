@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use base::Boxed;
+use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 
 pub use bootstrap::bootstrap;
@@ -22,7 +23,7 @@ pub use index::{Index, aggregated};
 
 use super::{Attributes, Authorizer, Decision};
 use crate::Objects;
-use crate::cache::Collection;
+use crate::cache::{Collection, Entry};
 
 /// The revisions of the four kinds that an index was made of.
 type Version = [i64; 4];
@@ -68,10 +69,37 @@ impl Rbac {
         if let Some(index) = fresh(version) {
             return index;
         }
-        let index =
-            Arc::new(Index::new(&self.objects.list(None), &self.objects.list(None), &self.objects.list(None), &self.objects.list(None)));
+        let (before, index) = self.current.read().clone();
+        // Bindings hold the rules of their roles: after a change of a ClusterRole nothing is kept.
+        let has_same_roles = before[0] == version[0];
+        let mut index = if has_same_roles { Index::clone(&index) } else { Index::new(&self.objects.list(None)) };
+        if !has_same_roles || before[2] != version[2] {
+            index.set_cluster_bindings(&self.objects.list(None));
+        }
+        self.renew_namespaces(&mut index);
+        let index = Arc::new(index);
         *self.current.write() = (version, index.clone());
         index
+    }
+
+    /// Every request waits for this, so only namespaces with a change are read again.
+    fn renew_namespaces(&self, index: &mut Index) {
+        let all = [self.objects.entries::<Role>(None, |_| true), self.objects.entries::<RoleBinding>(None, |_| true)];
+        let mut namespaces: HashMap<&str, [Vec<&Entry>; 2]> = HashMap::new();
+        for (kind, entries) in all.iter().enumerate() {
+            for entry in entries {
+                namespaces.entry(entry.namespace().unwrap_or_default()).or_default()[kind].push(entry);
+            }
+        }
+        index.retain_namespaces(|name| namespaces.contains_key(name));
+        for (name, entries) in &namespaces {
+            let mark = entries.each_ref().map(|list| (list.iter().map(|entry| entry.revision).max().unwrap_or(0), list.len()));
+            if index.mark(name) != Some(mark) {
+                let roles = entries[0].iter().filter_map(|entry| self.objects.decode_entry(entry)).collect();
+                let bindings: Vec<_> = entries[1].iter().filter_map(|entry| self.objects.decode_entry(entry)).collect();
+                index.set_namespace(name, mark, roles, &bindings);
+            }
+        }
     }
 }
 

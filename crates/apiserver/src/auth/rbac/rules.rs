@@ -2,6 +2,7 @@
 //! Upstream: pkg/apis/rbac/v1/evaluation_helpers.go, component-helpers/auth/rbac/validation/policy_comparator.go.
 
 use api::rbac::v1::PolicyRule;
+use hashbrown::{HashMap, HashSet};
 
 use crate::auth::Attributes;
 
@@ -34,10 +35,11 @@ fn resource_matches(pattern: &str, resource: &str, subresource: &str) -> bool {
     if pattern == "*" {
         return true;
     }
-    match pattern.split_once('/') {
-        None => subresource.is_empty() && pattern == resource,
-        Some((parent, sub)) => !subresource.is_empty() && sub == subresource && (parent == "*" || parent == resource),
+    if subresource.is_empty() {
+        // A review may name both in one word: `pods/log`.
+        return pattern == resource;
     }
+    pattern.split_once('/').is_some_and(|(parent, sub)| sub == subresource && (parent == "*" || parent == resource))
 }
 
 fn url_matches(pattern: &str, path: &str) -> bool {
@@ -46,9 +48,9 @@ fn url_matches(pattern: &str, path: &str) -> bool {
 
 /// The parts of `wanted` that no rule of `held` covers; empty: everything is covered. Each part has one verb and one resource or URL.
 pub fn uncovered(held: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyRule> {
-    let mut missing = Vec::new();
+    let (mut missing, mut seen) = (Vec::new(), HashSet::new());
     for part in wanted.iter().flat_map(parts) {
-        if !held.iter().any(|rule| covers(rule, &part)) && !missing.contains(&part) {
+        if !held.iter().any(|rule| covers(rule, &part)) && seen.insert(show(&part)) {
             missing.push(part);
         }
     }
@@ -104,17 +106,14 @@ fn covers(held: &PolicyRule, part: &PolicyRule) -> bool {
 /// Joins rules that differ only in their verbs, so that messages stay short.
 pub fn compact(rules: Vec<PolicyRule>) -> Vec<PolicyRule> {
     let mut joined: Vec<PolicyRule> = Vec::new();
-    for rule in rules {
-        let same = |other: &&mut PolicyRule| {
-            other.api_groups == rule.api_groups
-                && other.resources == rule.resources
-                && other.resource_names == rule.resource_names
-                && other.non_resource_urls == rule.non_resource_urls
-        };
-        match joined.iter_mut().find(same) {
-            Some(other) => other.verbs.extend(rule.verbs),
-            None => joined.push(rule),
+    let mut places: HashMap<String, usize> = HashMap::new();
+    for mut rule in rules {
+        let verbs = std::mem::take(&mut rule.verbs);
+        let place = *places.entry(show(&rule)).or_insert(joined.len());
+        if place == joined.len() {
+            joined.push(rule);
         }
+        joined[place].verbs.extend(verbs);
     }
     joined
 }
@@ -175,6 +174,8 @@ mod tests {
         let scale = on("*", "*", "*/scale").to_rule();
         check(&scale, ("update", "apps", "deployments/scale", "a"), true);
         check(&scale, ("update", "apps", "deployments", "a"), false);
+        let in_one_word = Attributes { resource: "pods/log", ..asks(&user, "get", "", "", "a") };
+        assert!(allows(&on("get", "core", "pods/log").to_rule(), &in_one_word) && !allows(&pods, &in_one_word));
         let all = on("*", "*", "*").to_rule();
         check(&all, ("x", "y", "z/s", ""), true);
         let one = named("get", "core", "secrets", "a b").to_rule();
@@ -213,5 +214,15 @@ mod tests {
             on("get", "core", "secrets").to_rule(),
             r#"{APIGroups:[""], Resources:["secrets"], Verbs:["get"]}"#,
         );
+    }
+
+    #[test]
+    fn long_rules_are_compared_in_time() {
+        let names = (0..20_000).map(|number| number.to_string()).collect();
+        let wanted = PolicyRule { resource_names: Some(names), ..on("get list watch", "core", "secrets").to_rule() };
+        let started = base::clock::monotonic();
+        let missing = compact(uncovered(&[], &[wanted]));
+        assert_eq!((missing.len(), missing[0].verbs.len()), (20_000, 3));
+        assert!(started.elapsed().as_secs() < 10);
     }
 }

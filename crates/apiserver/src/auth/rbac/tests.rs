@@ -17,12 +17,14 @@ fn default_index(extra: Vec<RoleBinding>) -> Index {
     }
     let mut roles = defaults::roles();
     roles.push(role("team", "reader", &[on("get list", "core", "configmaps")]));
-    Index::new(
-        &arcs(defaults::cluster_roles(&Default::default())),
-        &arcs(roles),
-        &arcs(defaults::cluster_role_bindings(&Default::default())),
-        &arcs(bindings),
-    )
+    let mut index = Index::new(&arcs(defaults::cluster_roles(&Default::default())));
+    index.set_cluster_bindings(&arcs(defaults::cluster_role_bindings(&Default::default())));
+    for name in ["kube-system", "team"] {
+        let roles = roles.iter().filter(|role| role.metadata.namespace.as_deref() == Some(name)).cloned().collect();
+        let bindings: Vec<_> = bindings.iter().filter(|binding| binding.metadata.namespace.as_deref() == Some(name)).cloned().collect();
+        index.set_namespace(name, Default::default(), roles, &bindings);
+    }
+    index
 }
 
 fn asks<'a>(user: &'a UserInfo, verb: &'a str, namespace: &'a str, what: &'a str) -> Attributes<'a> {
@@ -75,10 +77,16 @@ fn default_roles_answer_as_documented() {
     check(&ed, "create", "team", "roles.rbac.authorization.k8s.io", false);
     check(&ed, "create", "other", "deployments.apps", false);
     check(&ed, "get", "", "nodes", false);
+    check(&ed, "list", "team", "events.events.k8s.io", true);
+    check(&ed, "create", "team", "events.events.k8s.io", true);
+    check(&ed, "patch", "team", "pods/resize", false);
+    check(&who("jo", &["system:monitoring"]), "get", "", "nodes/metrics", true);
+    check(&who("jo", &["system:serviceaccounts"]), "get", "", "/openid/v1/jwks/", true);
     check(&who("system:serviceaccount:team:bot", &[]), "delete", "team", "pods", true);
     let scheduler = who("system:kube-scheduler", &[]);
     check(&scheduler, "create", "team", "pods/binding", true);
     check(&scheduler, "create", "team", "pods", false);
+    check(&scheduler, "update", "kube-system", "leases.coordination.k8s.io", true);
     let deployments = who("system:serviceaccount:kube-system:deployment-controller", &[]);
     check(&deployments, "create", "team", "replicasets.apps", true);
     check(&deployments, "create", "team", "pods", false);
@@ -112,4 +120,15 @@ fn default_names_are_unique() {
     for binding in defaults::cluster_role_bindings(&Default::default()) {
         assert!(names.contains(&binding.role_ref.name), "{}", binding.role_ref.name);
     }
+}
+
+#[test]
+fn pods_may_read_trust_bundles_where_there_are_any() {
+    let has = |gates: &[String]| {
+        let features = api::features::Features::parse(gates).unwrap();
+        let is_it = |name: &Option<String>| name.as_deref() == Some("system:cluster-trust-bundle-discovery");
+        let role = defaults::cluster_roles(&features).iter().any(|role| is_it(&role.metadata.name));
+        (role, defaults::cluster_role_bindings(&features).iter().any(|binding| is_it(&binding.metadata.name)))
+    };
+    assert_eq!((has(&[]), has(&["ClusterTrustBundle=true".into()])), ((false, false), (true, true)));
 }
