@@ -72,7 +72,8 @@ pub fn variables(path: &str, kind: &str) -> Result<Vec<Entry>> {
     while let Some((index, line)) = lines.next() {
         let line = std::str::from_utf8(line)
             .map_err(|_| anyhow!("env file {path} contains invalid utf8 bytes at line {}: {}", index + 1, bytes(line)))?;
-        let Some((key, value)) = variable(line)? else { continue };
+        let Some((key, value)) = variable(line) else { continue };
+        check_name(key)?;
         let mut value = value.map_or_else(|| std::env::var(key).unwrap_or_default(), str::to_owned).into_bytes();
         if value.starts_with(b"\"") && !value.ends_with(b"\"") {
             let is_closed = lines.by_ref().any(|(_, more)| {
@@ -100,21 +101,20 @@ pub fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// `key=value`, or a key alone. Nothing where the line is empty or a comment.
-pub fn variable(line: &str) -> Result<Option<(&str, Option<&str>)>> {
+pub fn variable(line: &str) -> Option<(&str, Option<&str>)> {
     let line = line.trim_start();
     if line.is_empty() || line.starts_with('#') {
-        return Ok(None);
+        return None;
     }
-    let (key, value) = line.split_once('=').map_or((line, None), |(key, value)| (key, Some(value)));
+    Some(line.split_once('=').map_or((line, None), |(key, value)| (key, Some(value))))
+}
+
+fn check_name(key: &str) -> Result<()> {
     let is_name = key.starts_with(|first: char| !first.is_ascii_digit())
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
     // Keys have the same rule for names that would lead to other folders.
     let errors = if is_name { api::names::config_map_key(key) } else { vec![ENV_NAME.to_owned()] };
-    if errors.is_empty() {
-        Ok(Some((key, value)))
-    } else {
-        Err(anyhow!("{} is not a valid key name: {}", go::quote(key), errors.join(";")))
-    }
+    if errors.is_empty() { Ok(()) } else { Err(anyhow!("{} is not a valid key name: {}", go::quote(key), errors.join(";"))) }
 }
 
 /// As Go prints them.

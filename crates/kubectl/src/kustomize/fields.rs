@@ -230,6 +230,7 @@ fn without_nulls(value: Value) -> Value {
         Value::Object(fields) => {
             fields.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key, without_nulls(value))).collect()
         }
+        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
         other => other,
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::Loader;
 use super::fields::{Generator, GeneratorOptions};
-use super::resource::Resource;
+use super::resource::{Resource, meant, restore};
 use crate::data::{self, Entry, hash};
 
 /// How long the lines of a secret's value are.
@@ -25,43 +25,39 @@ pub fn run(
     loader: &Loader,
     resources: &mut Vec<Resource>,
 ) -> Result<()> {
-    let made = make(kind, generator, common, &content(generator, folder, loader)?);
-    let is_same = |known: &&mut Resource| known.is_meant_by(&made.object);
-    let known = resources.iter_mut().find(is_same);
-    match (generator.behavior.as_str(), known) {
-        ("" | "create" | "unspecified", None) => resources.push(made),
-        ("" | "create" | "unspecified", Some(_)) => {
+    let mut made = make(kind, generator, common, &content(generator, folder, loader)?);
+    match (generator.behavior.as_str(), meant(resources, &made.object).first()) {
+        ("" | "create" | "unspecified", _) if resources.iter().any(|known| known.was(&made)) => {
             return Err(anyhow!("may not add resource with an already registered id: {}", made.id()));
         }
+        ("" | "create" | "unspecified", _) => resources.push(made),
         ("merge" | "replace", None) => {
             return Err(anyhow!("merging from generator: id {} does not exist; cannot merge or replace", made.id()));
         }
-        ("replace", Some(known)) => {
-            let name = known.object["metadata"]["name"].clone();
+        (behavior @ ("merge" | "replace"), Some(at)) => {
+            let known = &mut resources[*at];
+            if behavior == "merge" {
+                ["data", "binaryData"].iter().for_each(|field| inherit(&mut made.object, &known.object, field));
+            }
+            // It stays what and where the bases have made it.
+            let (meta, old) = (&mut made.object["metadata"], &known.object["metadata"]);
+            ["labels", "annotations"].iter().for_each(|field| inherit(meta, old, field));
+            ["name", "namespace"].iter().for_each(|field| restore(meta, field, &old[field]));
             known.object = made.object;
-            known.object["metadata"]["name"] = name;
-            known.is_hashed = made.is_hashed;
-        }
-        ("merge", Some(known)) => {
-            for field in ["data", "binaryData"] {
-                add(&mut known.object, field, &made.object[field]);
-            }
-            for field in ["labels", "annotations"] {
-                add(&mut known.object["metadata"], field, &made.object["metadata"][field]);
-            }
-            known.is_hashed = made.is_hashed;
+            known.is_hashed &= made.is_hashed;
         }
         (other, _) => return Err(anyhow!("{other:?} is no behavior of a generator: create, merge or replace")),
     }
     Ok(())
 }
 
-fn add(object: &mut Value, field: &str, more: &Value) {
-    let Some(more) = more.as_object().filter(|more| !more.is_empty()) else { return };
-    if !object[field].is_object() {
-        object[field] = json!({});
+/// Adds the keys of the old map that the new one does not have.
+fn inherit(new: &mut Value, old: &Value, field: &str) {
+    for (key, value) in old[field].as_object().into_iter().flatten() {
+        if new[field].get(key).is_none() {
+            new[field][key] = value.clone();
+        }
     }
-    more.iter().for_each(|(key, value)| object[field][key] = value.clone());
 }
 
 fn make(kind: &str, generator: &Generator, common: &GeneratorOptions, data: &BTreeMap<String, Vec<u8>>) -> Resource {
@@ -86,7 +82,7 @@ fn make(kind: &str, generator: &Generator, common: &GeneratorOptions, data: &BTr
         };
     }
     for (field, content) in [("data", texts), ("binaryData", binary)] {
-        if !content.is_empty() {
+        if !content.is_empty() || (kind, field) == ("Secret", "data") {
             object[field] = Value::Object(content);
         }
     }
@@ -150,7 +146,7 @@ fn variables(text: &[u8]) -> Result<Vec<Entry>> {
         // The bytes of the line stand where its number should: so does upstream have it.
         let line = std::str::from_utf8(line)
             .map_err(|_| anyhow!("line {} has invalid utf8 bytes : {}", data::bytes(line), String::from_utf8_lossy(line)))?;
-        found.extend(data::variable(line)?.map(|(key, value)| (key.to_owned(), value.unwrap_or_default().as_bytes().to_vec())));
+        found.extend(data::variable(line).map(|(key, value)| (key.to_owned(), value.unwrap_or_default().as_bytes().to_vec())));
     }
     Ok(found)
 }

@@ -16,7 +16,7 @@ use anyhow::{Result, anyhow};
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use self::fields::{Kustomization, Labels, Patch, Replacement, Selector};
+use self::fields::{Kustomization, Labels, Patch, Replacement};
 use self::resource::Resource;
 use crate::failure::together;
 use crate::files::{Documents, Strictness, reason};
@@ -46,7 +46,8 @@ pub async fn build(folder: &str, options: &Options) -> Result<Vec<Value>> {
         resource.rename(format!("{}-{}", resource.name(), generators::hash_of(&resource.object)));
     }
     names::follow(&mut resources);
-    resources.retain(|resource| resource.object["metadata"]["annotations"][LOCAL] != "true");
+    resources.iter_mut().for_each(Resource::finish);
+    resources.retain(|resource| resource.object["metadata"]["annotations"].get(LOCAL).is_none_or(|value| value == "false"));
     order::sort(&mut resources, &sorting);
     Ok(resources.into_iter().map(|resource| resource.object).collect())
 }
@@ -196,7 +197,7 @@ impl Builder {
         }
         self.patch(&read.patches, folder, resources)?;
         if !read.namespace.is_empty() {
-            transforms::namespace(resources, &read.namespace);
+            transforms::namespace(resources, &read.namespace)?;
         }
         if !read.name_prefix.is_empty() || !read.name_suffix.is_empty() {
             transforms::affixes(resources, &read.name_prefix, &read.name_suffix);
@@ -221,7 +222,7 @@ impl Builder {
                 return Err(anyhow!("patch and path can't be set at the same time, and one of them must be"));
             }
             let text = if path.is_empty() { patch.clone() } else { self.loader.text(&folder.join(path))? };
-            patching::apply(&text, target.as_ref().filter(|target| !is_empty(target)), *options, resources)?;
+            patching::apply(&text, target.as_ref(), *options, resources)?;
         }
         Ok(())
     }
@@ -240,16 +241,9 @@ impl Builder {
     }
 }
 
-fn is_empty(selector: &Selector) -> bool {
-    let Selector { group, version, kind, name, namespace, label_selector, annotation_selector } = selector;
-    [group, version, kind, name, namespace, label_selector, annotation_selector].iter().all(|text| text.is_empty())
-}
-
 /// Two resources cannot be the same object.
 fn add(resources: &mut Vec<Resource>, resource: Resource) -> Result<()> {
-    let is_same =
-        |known: &Resource| known.kind() == resource.kind() && known.group() == resource.group() && known.current() == resource.current();
-    if resources.iter().any(is_same) {
+    if resources.iter().any(|known| known.is(&resource)) {
         return Err(anyhow!("may not add resource with an already registered id: {}", resource.id()));
     }
     resources.push(resource);

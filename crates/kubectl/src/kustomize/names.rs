@@ -14,6 +14,7 @@ const REFERENCES: &[(&str, &str, &str)] = &[
     ("ConfigMap", "", "volumes/configMap/name"),
     ("ConfigMap", "", "volumes/projected/sources/configMap/name"),
     ("ConfigMap", "ClusterRole", "rules/resourceNames"),
+    ("ConfigMap", "Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/fastcgi-params-configmap"),
     ("ConfigMap", "Role", "rules/resourceNames"),
     ("Secret", "", "containers/env/valueFrom/secretKeyRef/name"),
     ("Secret", "", "containers/envFrom/secretRef/name"),
@@ -24,17 +25,25 @@ const REFERENCES: &[(&str, &str, &str)] = &[
     ("Secret", "", "volumes/projected/sources/secret/name"),
     ("Secret", "", "volumes/secret/secretName"),
     ("Secret", "ClusterRole", "rules/resourceNames"),
+    ("Secret", "Ingress", r"metadata/annotations/ingress.kubernetes.io\/auth-secret"),
+    ("Secret", "Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/auth-secret"),
+    ("Secret", "Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/auth-tls-secret"),
     ("Secret", "Ingress", "spec/tls/secretName"),
+    ("Secret", "PersistentVolume", "spec/azureFile/secretName"),
     ("Secret", "PersistentVolume", "spec/csi/controllerPublishSecretRef/name"),
     ("Secret", "PersistentVolume", "spec/csi/nodePublishSecretRef/name"),
     ("Secret", "PersistentVolume", "spec/csi/nodeStageSecretRef/name"),
     ("Secret", "Role", "rules/resourceNames"),
+    ("Secret", "Service", "spec/template/spec/containers/env/valueFrom/secretKeyRef/name"),
     ("Secret", "ServiceAccount", "imagePullSecrets/name"),
     ("Secret", "ServiceAccount", "secrets/name"),
     ("Secret", "StorageClass", "parameters/adminSecretName"),
     ("Secret", "StorageClass", "parameters/secretName"),
+    ("Secret", "StorageClass", "parameters/secretRef"),
+    ("Secret", "StorageClass", "parameters/userSecretName"),
     ("ServiceAccount", "", "serviceAccountName"),
     ("PersistentVolumeClaim", "", "volumes/persistentVolumeClaim/claimName"),
+    ("PersistentVolume", "ClusterRole", "rules/resourceNames"),
     ("PersistentVolume", "PersistentVolumeClaim", "spec/volumeName"),
     ("PriorityClass", "", "priorityClassName"),
     ("StorageClass", "PersistentVolume", "spec/storageClassName"),
@@ -77,6 +86,17 @@ impl Renamed {
     }
 }
 
+/// Where what is referred to must be.
+#[derive(Clone, Copy)]
+enum Place<'a> {
+    /// In the namespace where the one who refers to it has ended up.
+    Now(&'a str),
+    /// In the one that the reference names, at any time.
+    Ever(&'a str),
+    /// What has no namespace itself refers to all.
+    Any,
+}
+
 /// Gives references the names that resources have by now.
 pub fn follow(resources: &mut [Resource]) {
     let renamed: Vec<Renamed> = resources
@@ -91,7 +111,8 @@ pub fn follow(resources: &mut [Resource]) {
         .collect();
     for resource in resources {
         let (kind, trail) = (resource.kind().to_owned(), resource.trail.clone());
-        let places: Vec<String> = resource.names.iter().map(|(namespace, _)| namespace.clone()).collect();
+        let home = resource.namespace().to_owned();
+        let place = if resource.is_namespaced() { Place::Now(&home) } else { Place::Any };
         let pods = spec_path(&kind);
         for (to, from, path) in REFERENCES {
             let path = match (*from, pods) {
@@ -99,26 +120,24 @@ pub fn follow(resources: &mut [Resource]) {
                 (from, _) if from == kind => (*path).to_owned(),
                 _ => continue,
             };
-            visit(&mut resource.object, &path.split('/').collect::<Vec<_>>(), false, &mut |name| {
-                if let Some(found) = name.as_str().and_then(|name| find(&renamed, to, name, &places, &trail)) {
+            visit(&mut resource.object, &path, false, &mut |name| {
+                if let Some(found) = name.as_str().and_then(|name| find(&renamed, to, name, place, &trail)) {
                     *name = found.now().1.clone().into();
                 }
             });
         }
         for (_, path) in PAIRS.iter().filter(|(from, _)| *from == kind) {
-            visit(&mut resource.object, &path.split('/').collect::<Vec<_>>(), false, &mut |pair| {
-                follow_pair(pair, &renamed, &places, &trail)
-            });
+            visit(&mut resource.object, path, false, &mut |pair| follow_pair(pair, &renamed, place, &trail));
         }
     }
 }
 
-fn follow_pair(pair: &mut Value, renamed: &[Renamed], places: &[String], trail: &[usize]) {
+fn follow_pair(pair: &mut Value, renamed: &[Renamed], place: Place<'_>, trail: &[usize]) {
     let kind = pair["kind"].as_str().unwrap_or("Service").to_owned();
     let Some(name) = pair["name"].as_str() else { return };
     let namespace = pair["namespace"].as_str().map(str::to_owned);
-    let places = namespace.as_ref().map_or(places, std::slice::from_ref);
-    let Some(found) = find(renamed, &kind, name, places, trail) else { return };
+    let place = namespace.as_deref().map_or(place, Place::Ever);
+    let Some(found) = find(renamed, &kind, name, place, trail) else { return };
     let (place, name) = found.now();
     pair["name"] = name.clone().into();
     if matches!(kind.as_str(), "Service" | "ServiceAccount") && !place.is_empty() {
@@ -127,10 +146,14 @@ fn follow_pair(pair: &mut Value, renamed: &[Renamed], places: &[String], trail: 
 }
 
 /// The resource that somebody means by a name: of several, the one that came the same way.
-fn find<'a>(renamed: &'a [Renamed], kind: &str, name: &str, places: &[String], trail: &[usize]) -> Option<&'a Renamed> {
+fn find<'a>(renamed: &'a [Renamed], kind: &str, name: &str, place: Place<'_>, trail: &[usize]) -> Option<&'a Renamed> {
     let is_meant = |candidate: &&Renamed| {
-        let is_near = |place: &str| !candidate.is_namespaced || places.iter().any(|known| plain(known) == plain(place));
-        candidate.kind == kind && candidate.names.iter().any(|(place, known)| known == name && is_near(place))
+        let is_near = |then: &str| match place {
+            Place::Now(home) if candidate.is_namespaced => plain(home) == plain(&candidate.now().0),
+            Place::Ever(said) if candidate.is_namespaced => plain(said) == plain(then),
+            _ => true,
+        };
+        candidate.kind == kind && candidate.names.iter().any(|(then, known)| known == name && is_near(then))
     };
     let common = |candidate: &&Renamed| candidate.trail.iter().zip(trail).take_while(|(one, other)| one == other).count();
     // The first of equals, as upstream.

@@ -48,6 +48,6 @@ pub fn sort(resources: &mut [Resource], options: &SortOptions) {
     resources.order_by_cached_key(|resource| {
         let version = resource.text("apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let kind = format!("{}_{version}_{}", or(resource.group(), "~G"), resource.kind());
-        (place(resource.kind()), kind, format!("{}|~P|{}|~S", or(resource.namespace(), "~X"), resource.name()))
+        (place(resource.kind()), kind, format!("{}|{}", or(resource.namespace(), "~X"), resource.name()))
     });
 }

@@ -108,18 +108,26 @@ fn walk(value: &mut Value, parts: &[String], above: &[&str], create: bool, chang
     let inner = part.strip_prefix('[').and_then(|part| part.strip_suffix(']'));
     let mut path = above.to_vec();
     path.push(inner.unwrap_or(part));
+    let wanted = inner.and_then(|inner| inner.split_once('='));
     if create && value.is_null() {
-        *value = json!({});
+        *value = if wanted.is_some() || part.parse::<usize>().is_ok() { json!([]) } else { json!({}) };
     }
     match value {
         Value::Array(items) => {
-            let wanted = inner.and_then(|inner| inner.split_once('='));
+            let is_wanted = |item: &Value| {
+                wanted.is_some_and(|(key, wanted)| {
+                    item.get(key).or(key.is_empty().then_some(item)).is_some_and(|known| text(known) == wanted)
+                })
+            };
+            match wanted {
+                Some(("", wanted)) if create && !items.iter().any(is_wanted) => items.push(wanted.into()),
+                Some((key, wanted)) if create && !items.iter().any(is_wanted) => items.push(json!({key: wanted})),
+                None if create && part.parse() == Ok(items.len()) => items.push(Value::Null),
+                _ => {}
+            }
+            let count = items.len();
             for (index, item) in items.iter_mut().enumerate() {
-                let fits = match wanted {
-                    Some((key, wanted)) => item.get(key).is_some_and(|known| text(known) == wanted),
-                    None => part == "*" || part.parse() == Ok(index),
-                };
-                if fits {
+                if is_wanted(item) || part == "*" || part.parse() == Ok(index) || (part == "-" && index + 1 == count) {
                     walk(item, rest, &path, create, change)?;
                 }
             }
@@ -142,7 +150,10 @@ fn walk(value: &mut Value, parts: &[String], above: &[&str], create: bool, chang
 /// Writes a value into its place, which keeps its type.
 fn put(place: &mut Value, value: &Value, options: &FieldOptions, is_text: bool) -> Result<()> {
     if !options.delimiter.is_empty() {
-        let known = place.as_str().ok_or_else(|| anyhow!("delimiter option can only be used with scalar nodes"))?;
+        let known = place
+            .as_str()
+            .or(place.is_null().then_some(""))
+            .ok_or_else(|| anyhow!("delimiter option can only be used with scalar nodes"))?;
         let mut parts: Vec<String> = known.split(&options.delimiter).map(str::to_owned).collect();
         match usize::try_from(options.index) {
             Err(_) => parts.insert(0, text(value)),

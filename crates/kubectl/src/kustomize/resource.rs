@@ -97,13 +97,48 @@ impl Resource {
         id(self.group(), self.version(), self.kind(), self.name(), self.namespace())
     }
 
-    /// Whether this is the object that a patch describes, by any of its names.
-    pub fn is_meant_by(&self, patch: &Value) -> bool {
-        let other = Self::new(patch.clone());
-        let same_place = |namespace: &str| plain(namespace) == plain(other.namespace()) || other.namespace().is_empty();
-        self.kind() == other.kind()
-            && self.group() == other.group()
-            && self.names.iter().any(|(namespace, name)| name == other.name() && same_place(namespace))
+    /// Whether both would be one object in a cluster.
+    pub fn is(&self, other: &Self) -> bool {
+        self.name() == other.name() && self.is_of_kind(other) && plain(self.namespace()) == plain(other.namespace())
+    }
+
+    /// The same by any of its names.
+    pub fn was(&self, other: &Self) -> bool {
+        let is_there = |place: &str| plain(place) == plain(other.namespace()) || !self.is_namespaced();
+        self.is_of_kind(other) && self.names.iter().any(|(place, name)| name == other.name() && is_there(place))
+    }
+
+    fn is_of_kind(&self, other: &Self) -> bool {
+        self.kind() == other.kind() && self.group() == other.group()
+    }
+
+    /// Annotations are texts in the end, however they were written, and an empty map of them goes.
+    pub fn finish(&mut self) {
+        let Some(meta) = self.object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
+        match meta.get_mut("annotations") {
+            Some(Value::Object(marks)) if !marks.is_empty() => {
+                marks.values_mut().filter(|value| !value.is_string()).for_each(|value| *value = value.to_string().into());
+            }
+            _ => _ = meta.remove("annotations"),
+        }
+    }
+}
+
+/// Where the resources are that a patch or a generator describes. Without a namespace it means those without one, or else those of any.
+pub fn meant(resources: &[Resource], object: &Value) -> Vec<usize> {
+    let other = Resource::new(object.clone());
+    let all = |fits: &dyn Fn(&Resource) -> bool| (0..resources.len()).filter(|at| fits(&resources[*at])).collect::<Vec<_>>();
+    let found = all(&|known| known.was(&other));
+    if !found.is_empty() || !other.namespace().is_empty() {
+        return found;
+    }
+    all(&|known| known.is_of_kind(&other) && known.names.iter().any(|(_, name)| name == other.name()))
+}
+
+/// Gives a field its old value again; null: it had none.
+pub fn restore(object: &mut Value, field: &str, old: &Value) {
+    if let Some(fields) = object.as_object_mut() {
+        _ = if old.is_null() { fields.remove(field) } else { fields.insert(field.to_owned(), old.clone()) };
     }
 }
 
@@ -129,6 +164,8 @@ pub struct Matcher<'a> {
     selector: &'a Selector,
     name: Regex,
     namespace: Regex,
+    group: Regex,
+    version: Regex,
     kind: Regex,
     labels: api::selector::Selector,
     annotations: api::selector::Selector,
@@ -142,6 +179,8 @@ impl<'a> Matcher<'a> {
             selector,
             name: whole(&selector.name)?,
             namespace: whole(&selector.namespace)?,
+            group: whole(&selector.group)?,
+            version: whole(&selector.version)?,
             kind: whole(&selector.kind)?,
             labels: set(&selector.label_selector)?,
             annotations: set(&selector.annotation_selector)?,
@@ -158,8 +197,8 @@ impl<'a> Matcher<'a> {
             (name.is_empty() || self.name.is_match(known))
                 && (namespace.is_empty() || self.namespace.is_match(place) || plain(place) == namespace)
         };
-        (group.is_empty() || group == resource.group())
-            && (version.is_empty() || version == resource.version())
+        (group.is_empty() || self.group.is_match(resource.group()))
+            && (version.is_empty() || self.version.is_match(resource.version()))
             && (kind.is_empty() || self.kind.is_match(resource.kind()))
             && resource.names.iter().any(fits)
             && self.labels.matches(&map("labels"))
@@ -167,21 +206,25 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Calls `change` with every value at a path like `spec/template/spec/containers/image`, whose lists need no mention. Makes what is missing if `create`.
-pub fn visit(value: &mut Value, path: &[&str], create: bool, change: &mut dyn FnMut(&mut Value)) {
-    if let Value::Array(items) = value {
-        items.iter_mut().for_each(|item| visit(item, path, create, change));
-        return;
+/// Calls `change` with every value at a path like `spec/template/spec/containers/image`, whose lists need no mention. Makes what is missing if `create`,
+/// but no list that `[]` marks. `\/` is a slash within a name.
+pub fn visit(value: &mut Value, path: &str, create: bool, change: &mut dyn FnMut(&mut Value)) {
+    match value {
+        Value::Array(items) => return items.iter_mut().for_each(|item| visit(item, path, create, change)),
+        Value::Null if !create => return,
+        _ if path.is_empty() => return change(value),
+        Value::Null => *value = json!({}),
+        _ => {}
     }
-    let Some((first, rest)) = path.split_first() else { return change(value) };
-    if create && value.is_null() {
-        *value = json!({});
-    }
+    let path = path.trim_start_matches('/');
+    let end = path.match_indices('/').map(|(at, _)| at).find(|at| !path[..*at].ends_with('\\')).unwrap_or(path.len());
+    let name = path[..end].replace("\\/", "/");
+    let (name, is_list) = name.strip_suffix("[]").map_or((name.as_str(), false), |name| (name, true));
     let Some(fields) = value.as_object_mut() else { return };
-    if create && !fields.contains_key(*first) {
-        fields.insert((*first).to_owned(), Value::Null);
+    if create && !is_list && !fields.contains_key(name) {
+        fields.insert(name.to_owned(), Value::Null);
     }
-    if let Some(below) = fields.get_mut(*first) {
-        visit(below, rest, create, change);
+    if let Some(below) = fields.get_mut(name).filter(|below| !(is_list && below.is_null())) {
+        visit(below, &path[end..], create, change);
     }
 }

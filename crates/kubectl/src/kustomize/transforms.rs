@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
+use regex::Regex;
 use serde_json::{Value, json};
 
 use super::fields::{FieldSpec, Image, Labels, Replicas};
@@ -46,22 +47,18 @@ const AFFINITIES: &[&str] = &[
     "topologySpreadConstraints/labelSelector/matchLabels",
 ];
 
-fn at(object: &mut Value, path: &str, create: bool, change: &mut dyn FnMut(&mut Value)) {
-    visit(object, &path.split('/').collect::<Vec<_>>(), create, change);
-}
-
-pub fn namespace(resources: &mut [Resource], namespace: &str) {
-    for resource in resources {
+pub fn namespace(resources: &mut [Resource], namespace: &str) -> Result<()> {
+    for resource in resources.iter_mut() {
         match resource.kind() {
             "Namespace" => resource.object["metadata"]["name"] = namespace.into(),
             _ if resource.is_namespaced() => resource.object["metadata"]["namespace"] = namespace.into(),
-            "APIService" => at(&mut resource.object, "spec/service", false, &mut |service| {
+            "APIService" => visit(&mut resource.object, "spec/service", false, &mut |service| {
                 if service.is_object() {
                     service["namespace"] = namespace.into();
                 }
             }),
             "CustomResourceDefinition" => {
-                at(&mut resource.object, "spec/conversion/webhook/clientConfig/service/namespace", false, &mut |place| {
+                visit(&mut resource.object, "spec/conversion/webhook/clientConfig/service/namespace", false, &mut |place| {
                     *place = namespace.into()
                 });
             }
@@ -69,7 +66,7 @@ pub fn namespace(resources: &mut [Resource], namespace: &str) {
         }
         if matches!(resource.kind(), "RoleBinding" | "ClusterRoleBinding") {
             // Each namespace has a service account of this name; others are found by their resources.
-            at(&mut resource.object, "subjects", false, &mut |subject| {
+            visit(&mut resource.object, "subjects", false, &mut |subject| {
                 if subject["kind"] == "ServiceAccount" && subject["name"] == "default" {
                     subject["namespace"] = namespace.into();
                 }
@@ -77,12 +74,29 @@ pub fn namespace(resources: &mut [Resource], namespace: &str) {
         }
         resource.note();
     }
+    // Of two with one name, the cluster would only keep the last.
+    match resources.iter().enumerate().find(|(at, resource)| resources[..*at].iter().any(|known| known.is(resource))) {
+        Some((_, resource)) => Err(anyhow!("namespace transformation produces ID conflict: {}", resource.id())),
+        None => Ok(()),
+    }
 }
 
 pub fn affixes(resources: &mut [Resource], prefix: &str, suffix: &str) {
     for resource in resources.iter_mut().filter(|resource| !FIXED_NAMES.contains(&resource.kind())) {
         resource.rename(format!("{prefix}{}{suffix}", resource.name()));
     }
+}
+
+/// The resource's kind for the tables above; none where another group only has a kind of that name. Upstream does not look so closely at the others.
+fn listed_kind(resource: &Resource) -> String {
+    let group = match resource.kind() {
+        "StatefulSet" => "apps",
+        "Job" | "CronJob" => "batch",
+        "NetworkPolicy" => "networking.k8s.io",
+        "PodDisruptionBudget" => "policy",
+        _ => resource.group(),
+    };
+    if group == resource.group() { resource.kind().to_owned() } else { String::new() }
 }
 
 fn add(map: &mut Value, pairs: &BTreeMap<String, String>) {
@@ -96,27 +110,28 @@ pub fn labels(resources: &mut [Resource], labels: &Labels) {
     let pairs = &labels.pairs;
     let mut set = |map: &mut Value| add(map, pairs);
     for resource in resources {
-        let (api_version, kind) = (resource.text("apiVersion").to_owned(), resource.kind().to_owned());
+        let kind = listed_kind(resource);
+        let fields: Vec<_> = labels.fields.iter().filter(|field| is_for(field, resource.text("apiVersion"), resource.kind())).collect();
         let object = &mut resource.object;
-        at(object, "metadata/labels", true, &mut set);
+        visit(object, "metadata/labels", true, &mut set);
         if labels.include_selectors || labels.include_templates {
             for (_, path) in TEMPLATES.iter().filter(|(known, _)| *known == kind) {
-                at(object, &format!("{path}/metadata/labels"), true, &mut set);
+                visit(object, &format!("{path}/metadata/labels"), true, &mut set);
             }
             if kind == "StatefulSet" {
-                at(object, "spec/volumeClaimTemplates", false, &mut |claim| at(claim, "metadata/labels", true, &mut set));
+                visit(object, "spec/volumeClaimTemplates", false, &mut |claim| visit(claim, "metadata/labels", true, &mut set));
             }
         }
         if labels.include_selectors {
             for (_, path, create) in SELECTORS.iter().filter(|(known, ..)| *known == kind) {
-                at(object, path, *create, &mut set);
+                visit(object, path, *create, &mut set);
             }
             if matches!(kind.as_str(), "Deployment" | "StatefulSet") {
-                AFFINITIES.iter().for_each(|path| at(object, &format!("spec/template/spec/{path}"), false, &mut set));
+                AFFINITIES.iter().for_each(|path| visit(object, &format!("spec/template/spec/{path}"), false, &mut set));
             }
         }
-        for FieldSpec { path, create, .. } in labels.fields.iter().filter(|field| is_for(field, &api_version, &kind)) {
-            at(object, path, *create, &mut set);
+        for FieldSpec { path, create, .. } in fields {
+            visit(object, path, *create, &mut set);
         }
     }
 }
@@ -129,10 +144,10 @@ fn is_for(field: &FieldSpec, api_version: &str, kind: &str) -> bool {
 
 pub fn annotations(resources: &mut [Resource], pairs: &BTreeMap<String, String>) {
     for resource in resources {
-        let kind = resource.kind().to_owned();
-        at(&mut resource.object, "metadata/annotations", true, &mut |map| add(map, pairs));
+        let kind = if resource.kind() == "StatefulSet" { "StatefulSet".to_owned() } else { listed_kind(resource) };
+        visit(&mut resource.object, "metadata/annotations", true, &mut |map| add(map, pairs));
         for (_, path) in TEMPLATES.iter().filter(|(known, _)| *known == kind) {
-            at(&mut resource.object, &format!("{path}/metadata/annotations"), true, &mut |map| add(map, pairs));
+            visit(&mut resource.object, &format!("{path}/metadata/annotations"), true, &mut |map| add(map, pairs));
         }
     }
 }
@@ -142,7 +157,7 @@ pub fn replicas(resources: &mut [Resource], replicas: &Replicas) -> Result<()> {
         |resource: &&mut Resource| SCALED.contains(&resource.kind()) && resource.names.iter().any(|(_, name)| *name == replicas.name);
     let mut is_found = false;
     for resource in resources.iter_mut().filter(is_named) {
-        at(&mut resource.object, "spec/replicas", true, &mut |count| *count = replicas.count.into());
+        visit(&mut resource.object, "spec/replicas", true, &mut |count| *count = replicas.count.into());
         is_found = true;
     }
     if is_found {
@@ -154,38 +169,46 @@ pub fn replicas(resources: &mut [Resource], replicas: &Replicas) -> Result<()> {
 
 /// Changes the image wherever containers are described, in custom resources too.
 pub fn images(resources: &mut [Resource], image: &Image) {
-    let described = resources.iter_mut().filter(|resource| resource.kind() != "CustomResourceDefinition");
-    described.for_each(|resource| containers(&mut resource.object, image));
+    let Some(pattern) = pattern(image) else { return };
+    let mut change = |known: &mut Value| {
+        if let Some(text) = known.as_str().filter(|text| pattern.is_match(text)) {
+            *known = changed(text, image).into();
+        }
+    };
+    for resource in resources.iter_mut().filter(|resource| resource.kind() != "CustomResourceDefinition") {
+        containers(&mut resource.object, &mut change);
+        for path in ["spec/volumes/image/reference", "spec/template/spec/volumes/image/reference"] {
+            visit(&mut resource.object, path, false, &mut change);
+        }
+    }
 }
 
-fn containers(value: &mut Value, image: &Image) {
+/// The name is a regular expression, which may have a tag as well.
+fn pattern(image: &Image) -> Option<Regex> {
+    Regex::new(&format!("^(?:{})(:[^/@]*)?(@.*)?$", image.name)).ok()
+}
+
+fn containers(value: &mut Value, change: &mut dyn FnMut(&mut Value)) {
     match value {
         Value::Object(fields) => {
             for (key, value) in fields {
-                if matches!(key.as_str(), "containers" | "initContainers") {
-                    for container in value.as_array_mut().into_iter().flatten() {
-                        if let Some(changed) = container["image"].as_str().and_then(|known| changed(known, image)) {
-                            container["image"] = changed.into();
-                        }
-                    }
+                if matches!(key.as_str(), "containers" | "initContainers") && value.is_array() {
+                    visit(value, "image", false, change);
                 }
-                containers(value, image);
+                containers(value, change);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| containers(item, image)),
+        Value::Array(items) => items.iter_mut().for_each(|item| containers(item, change)),
         _ => {}
     }
 }
 
-/// The new reference, if the old one is to the image that is meant.
-fn changed(known: &str, image: &Image) -> Option<String> {
+/// The new reference for one to the image that is meant.
+fn changed(known: &str, image: &Image) -> String {
     let (rest, digest) = known.split_once('@').map_or((known, ""), |(rest, digest)| (rest, digest));
     // A colon before the last slash parts a host from its port.
     let colon = rest.rfind(':').filter(|at| !rest[*at..].contains('/'));
     let (name, tag) = colon.map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..]));
-    if name != image.name {
-        return None;
-    }
     let name = if image.new_name.is_empty() { name } else { &image.new_name };
     let (tag, digest) = match (image.new_tag.as_str(), image.digest.as_str()) {
         ("", "") if image.tag_suffix.is_empty() => (tag.to_owned(), digest),
@@ -193,7 +216,7 @@ fn changed(known: &str, image: &Image) -> Option<String> {
         (tag, digest) => (tag.to_owned(), digest),
     };
     let with = |mark: &str, text: &str| if text.is_empty() { String::new() } else { format!("{mark}{text}") };
-    Some(format!("{name}{}{}", with(":", &tag), with("@", digest)))
+    format!("{name}{}{}", with(":", &tag), with("@", digest))
 }
 
 #[cfg(test)]
@@ -217,7 +240,7 @@ mod tests {
             ("h:5000/a@sha256:1", image("", "2", ""), Some("h:5000/a:2")),
             ("h:5000/ab", image("b", "", ""), None),
         ] {
-            assert_eq!(changed(known, &image).as_deref(), wanted, "{known}");
+            assert_eq!(pattern(&image).unwrap().is_match(known).then(|| changed(known, &image)).as_deref(), wanted, "{known}");
         }
     }
 }
