@@ -1,6 +1,6 @@
 //! Objects from files, folders, addresses, kustomizations and standard input: YAML or JSON, several to a file, lists taken apart.
 
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
@@ -8,6 +8,7 @@ use base::Order;
 use serde_json::Value;
 
 use crate::failure::together;
+use crate::fields::Fields;
 use crate::flags::{Flag, Given};
 use crate::parse::{self, Yaml};
 use crate::{kustomize, web};
@@ -110,18 +111,24 @@ fn expanded(name: &str) -> Result<Vec<PathBuf>> {
     if path.exists() {
         return Ok(vec![path.to_owned()]);
     }
-    let missing = || anyhow!("the path {name:?} does not exist");
-    let pattern =
-        path.file_name().and_then(|name| name.to_str()).filter(|name| name.contains('*') || name.contains('?')).ok_or_else(missing)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let entries = std::fs::read_dir(folder.unwrap_or(Path::new("."))).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => missing(),
-        _ => anyhow!("the path {name:?} cannot be looked for: {}", reason(&error)),
-    })?;
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| matches(pattern, name));
-    let mut found: Vec<PathBuf> = names.map(|name| folder.map_or_else(|| PathBuf::from(&name), |folder| folder.join(&name))).collect();
+    let mut found = vec![PathBuf::new()];
+    for part in path {
+        let Some(pattern) = part.to_str().filter(|part| part.contains(['*', '?'])) else {
+            found.iter_mut().for_each(|path| path.push(part));
+            continue;
+        };
+        for folder in std::mem::take(&mut found) {
+            let entries = match std::fs::read_dir(Path::new(".").join(&folder)) {
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
+                entries => entries.map_err(|error| anyhow!("the path {name:?} cannot be looked for: {}", reason(&error)))?,
+            };
+            let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+            found.extend(names.filter(|name| matches(pattern, name)).map(|name| folder.join(name)));
+        }
+    }
+    found.retain(|path| path.exists());
     found.order();
-    if found.is_empty() { Err(missing()) } else { Ok(found) }
+    if found.is_empty() { Err(anyhow!("the path {name:?} does not exist")) } else { Ok(found) }
 }
 
 /// Whether a name fits a pattern with `*` and `?`.
@@ -172,7 +179,7 @@ impl Documents {
     /// Adds the objects of a text. What follows a document that cannot be read is not looked at, as it may be part of it.
     pub fn add(&mut self, text: &[u8], source: &str, strictness: Strictness) {
         let yaml = if strictness == Strictness::Kustomized { Yaml::New } else { Yaml::Old };
-        for value in parse::values(text, yaml) {
+        for value in parse::values(from_utf16(text).as_ref().map_or(text, String::as_bytes), yaml) {
             let value = match value {
                 Ok(value) => value,
                 Err(error) => return self.errors.push(anyhow!("error parsing {source}: {error}")),
@@ -210,14 +217,30 @@ impl Documents {
         if !(value["metadata"].is_null() || value["metadata"].is_object()) {
             return Err(anyhow!("unable to decode {source:?}: metadata is no object"));
         }
-        match value["items"].as_array() {
-            Some(items) if value["kind"].as_str().is_some_and(|kind| kind.ends_with("List")) => {
-                items.iter().try_for_each(|item| self.take(item.clone(), source, strictness))?;
+        let has_items = value.get("items").is_some_and(|items| items.is_array() || items.is_null());
+        let Some(kind) = value.text("kind").strip_suffix("List").filter(|_| has_items) else {
+            self.documents.push(Document { object: value, source: source.to_owned() });
+            return Ok(());
+        };
+        for mut item in value.list("items").iter().cloned() {
+            // In the server's own lists they do not say what they are.
+            if item.is_object() && !item.has("kind") && !item.has("apiVersion") && !kind.is_empty() {
+                (item["kind"], item["apiVersion"]) = (kind.into(), value["apiVersion"].clone());
             }
-            _ => self.documents.push(Document { object: value, source: source.to_owned() }),
+            self.take(item, source, strictness)?;
         }
         Ok(())
     }
+}
+
+/// What Windows PowerShell writes to files, which begins with a mark.
+fn from_utf16(text: &[u8]) -> Option<String> {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return None,
+    };
+    String::from_utf16(&rest.as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect::<Vec<_>>()).ok()
 }
 
 /// What Go's types cannot hold: an object whose namespace is no text must not end up in another one.
@@ -283,5 +306,24 @@ mod tests {
         for (pattern, name, fits) in [("*.yaml", "a.yaml", true), ("a?c*", "abcd", true), ("*.yaml", "a.yml", false), ("a*", "b", false)] {
             assert_eq!(matches(pattern, name), fits, "{pattern} {name}");
         }
+    }
+
+    #[test]
+    fn patterns_also_stand_for_folders() {
+        let folder = tempfile::tempdir().unwrap();
+        ["a", "b", "c"].iter().for_each(|name| std::fs::create_dir(folder.path().join(name)).unwrap());
+        let files = ["a/x.yaml", "b/x.yaml", "x.yaml"].map(|name| folder.path().join(name));
+        files.iter().for_each(|file| std::fs::write(file, "").unwrap());
+        assert_eq!(expanded(&format!("{}/*/x.y*", folder.path().display())).unwrap(), files[..2]);
+        assert!(expanded(&format!("{}/*/y.yaml", folder.path().display())).is_err());
+    }
+
+    #[test]
+    fn lists_of_the_server_and_texts_of_windows() {
+        let text = "\u{feff}{kind: PodList, apiVersion: v1, items: [{a: ü}]}\n---\n{kind: List, apiVersion: v1, items: null}";
+        let mut found = Documents::default();
+        found.add(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(), "f", Strictness::Validated);
+        assert_eq!((found.errors.len(), found.documents.len()), (0, 1));
+        assert_eq!(found.documents[0].object, serde_json::json!({"apiVersion": "v1", "kind": "Pod", "a": "ü"}));
     }
 }
