@@ -5,10 +5,12 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
+use crate::command::{self, Call};
 use crate::flags::{Flag, Given, boolean};
+use crate::last_applied;
 use crate::output::{self, say};
 use crate::resources::{Resource, encoded};
-use crate::session::Session;
+use crate::session::{self, Session};
 
 pub const DRY_RUN: Flag = Flag::text("dry-run", "none, client (only print the object) or server (let the server try it, and keep nothing)")
     .default("none")
@@ -22,6 +24,9 @@ pub const VALIDATE: Flag = Flag::text(
 .alone("strict");
 
 pub const SAVE_CONFIG: Flag = Flag::switch("save-config", "Keep the configuration in an annotation, for a later apply");
+
+pub const RECORD: Flag = Flag::switch("record", "Note this command line in the annotation kubernetes.io/change-cause")
+    .deprecated("--record will be removed in the future");
 
 /// `--field-manager`, with the command's own name.
 pub const fn manager(default: &'static str) -> Flag {
@@ -140,6 +145,10 @@ impl<'a> Writer<'a> {
         if name.is_empty() {
             return Err(anyhow!("resource name may not be empty"));
         }
+        // A proxy on the way would take them for the folders of a path.
+        if matches!(name, "." | "..") {
+            return Err(anyhow!("invalid resource name {name:?}: [may not be '{name}']"));
+        }
         let path = resource.object_path(namespace, name);
         Ok(if self.subresource.is_empty() { path } else { format!("{path}/{}", self.subresource) })
     }
@@ -192,6 +201,31 @@ pub async fn create(session: &Session, resource: &Resource, object: Value, manag
     Writer { session, dry_run, manager, validation: "", subresource: "" }.create(resource, &session.namespace, object).await
 }
 
+/// With `--record`, notes the command line in the object: `rollout history` shows it. Credentials are left out.
+pub fn record(call: &Call, object: &mut Value) {
+    let given = &call.given;
+    if !(given.has("record") && given.on("record")) {
+        return;
+    }
+    let (_, command, _) = command::find(call.path.split(' ').skip(1).map(str::to_owned).collect());
+    let mut cause = call.path.clone();
+    given.arguments.iter().for_each(|word| cause += &format!(" {word}"));
+    for flag in command.own_flags().chain(session::FLAGS).filter(|flag| !matches!(flag.name, "record" | "token" | "password")) {
+        given.list(flag.name).iter().for_each(|value| cause += &format!(" --{}={value}", flag.name));
+    }
+    last_applied::put(object, "kubernetes.io/change-cause", cause + " --record=true");
+}
+
+/// The same by a request of its own, for commands that send no object. The change is made, whatever becomes of that.
+pub async fn record_at(call: &Call, path: &str, dry_run: DryRun) -> Result<()> {
+    let mut note = json!({});
+    record(call, &mut note);
+    if note.get("metadata").is_some() && dry_run != DryRun::Client {
+        _ = patch(call.session().await?, path, Patch::Merge, &note, "", dry_run).await;
+    }
+    Ok(())
+}
+
 /// How messages name an object by what stands in it: `deployment.apps/web`.
 pub fn name_of(object: &Value) -> String {
     let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
@@ -211,3 +245,6 @@ pub fn report(given: &Given, object: &Value, done: &str, dry_run: DryRun) -> Res
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -34,12 +34,17 @@ pub fn annotate_if(wanted: bool, object: &mut Value) {
 }
 
 pub fn set(object: &mut Value, text: String) {
+    put(object, ANNOTATION, text);
+}
+
+/// Any annotation.
+pub fn put(object: &mut Value, key: &str, text: String) {
     let Some(object) = object.as_object_mut() else { return };
     let meta = object.entry("metadata").or_insert_with(|| json!({}));
     if !meta["annotations"].is_object() {
         meta["annotations"] = json!({});
     }
-    meta["annotations"][ANNOTATION] = text.into();
+    meta["annotations"][key] = text.into();
 }
 
 pub fn text(object: &Value) -> Option<&str> {

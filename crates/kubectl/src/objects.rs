@@ -4,6 +4,7 @@ use anyhow::{Result, anyhow};
 use base::Order;
 use serde_json::Value;
 
+use crate::chosen::{self, Chosen, Found};
 use crate::command::Call;
 use crate::failure::{Refused, is_not_found};
 use crate::files::{self, Document, Strictness};
@@ -125,7 +126,7 @@ pub async fn pick(call: &Call, wanted: Wanted<'_>) -> Result<Picked> {
             "name cannot be provided when a selector is specified"
         }));
     }
-    if is_named && wanted.all_namespaces {
+    if is_named && wanted.all_namespaces && targets.iter().any(|target| target.resource.is_namespaced) {
         return Err(anyhow!("a resource cannot be retrieved by name across all namespaces"));
     }
     let mut picked = Picked::default();
@@ -146,6 +147,15 @@ pub async fn pick(call: &Call, wanted: Wanted<'_>) -> Result<Picked> {
         picked.refresh(session).await;
     }
     Ok(picked)
+}
+
+/// The same for commands that only need kinds and objects.
+pub async fn found(call: &Call, wanted: Wanted<'_>) -> Result<Chosen> {
+    if !files::are_given(&call.given) {
+        return chosen::objects(call.session().await?, &call.given, wanted.arguments, wanted.selector, wanted.all).await;
+    }
+    let Picked { items, errors } = pick(call, wanted).await?;
+    Ok(Chosen { found: items.into_iter().map(|item| Found { resource: item.resource, object: item.object }).collect(), errors })
 }
 
 impl Picked {

@@ -5,10 +5,11 @@ use api::quantity;
 use serde_json::{Value, json};
 
 use crate::changes::{self, DRY_RUN, DryRun};
-use crate::chosen::{self, Found};
+use crate::chosen::Found;
 use crate::command::{Call, Command, Completes};
 use crate::failure::together;
 use crate::flags::{Flag, Given};
+use crate::objects::{self, Wanted};
 use crate::session::Session;
 use crate::{files, output, typed};
 
@@ -29,6 +30,7 @@ const FLAGS: &[Flag] = &[
     Flag::number("cpu-percent", "-1", "The CPU to aim at, in percent of what is requested")
         .deprecated("Use --cpu with percentage or resource quantity format (e.g., '70%' for utilization or '500m' for milliCPU)."),
     DRY_RUN,
+    changes::RECORD,
     changes::manager("kubectl-autoscale"),
     Flag::number("max", "-1", "How many pods at most; required"),
     Flag::text("memory", "The memory to aim at: 60% of what is requested, or 200Mi for each pod"),
@@ -55,20 +57,20 @@ async fn run(call: Call) -> Result<()> {
     let metrics = metrics(given)?;
     let dry_run = DryRun::of(given)?;
     let session = call.session().await?;
-    let mut chosen = chosen::objects(session, given, &given.arguments, "", false).await?;
+    let mut chosen = objects::found(&call, Wanted { arguments: &given.arguments, ..Wanted::default() }).await?;
     if chosen.found.is_empty() && chosen.errors.is_empty() {
         return Err(anyhow!("no objects passed to autoscale"));
     }
     for found in &chosen.found {
-        if let Err(error) = create(session, given, found, &metrics, dry_run).await {
+        if let Err(error) = create(session, &call, found, &metrics, dry_run).await {
             chosen.errors.push(error);
         }
     }
     together(chosen.errors)
 }
 
-async fn create(session: &Session, given: &Given, found: &Found, metrics: &[Value], dry_run: DryRun) -> Result<()> {
-    let kind = &found.resource;
+async fn create(session: &Session, call: &Call, found: &Found, metrics: &[Value], dry_run: DryRun) -> Result<()> {
+    let (given, kind) = (&call.given, &found.resource);
     let known = session.resources().await?.of_kind(&kind.api_version(), &kind.kind)?;
     if !known.subresources.iter().any(|part| part == "scale") {
         let group = format!("{}/{}", kind.group, kind.version);
@@ -79,7 +81,9 @@ async fn create(session: &Session, given: &Given, found: &Found, metrics: &[Valu
         ));
     }
     let resource = session.resources().await?.of_kind("autoscaling/v2", "HorizontalPodAutoscaler")?;
-    let made = typed::create(session, given, resource, autoscaler(given, found, metrics), dry_run).await?;
+    let mut object = autoscaler(given, found, metrics);
+    changes::record(call, &mut object);
+    let made = typed::create(session, given, resource, object, dry_run).await?;
     typed::print(given, &made, if dry_run == DryRun::Client { "created" } else { "autoscaled" }, dry_run)
 }
 

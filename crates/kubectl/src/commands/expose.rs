@@ -12,6 +12,7 @@ use crate::commands::run::{OVERRIDES, number, overridden, parse_labels};
 use crate::failure::together;
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
+use crate::objects::{self, Wanted};
 use crate::pods::labels;
 use crate::session::Session;
 use crate::{files, output, typed};
@@ -32,6 +33,7 @@ pub static EXPOSE: Command = Command {
 const FLAGS: &[Flag] = &[
     Flag::text("cluster-ip", "The service's address; None for a service without one"),
     DRY_RUN,
+    changes::RECORD,
     Flag::text("external-ip", "Another address, which is routed to a node, for the service"),
     changes::manager("kubectl-expose"),
     Flag::text("labels", "Labels of the service").short('l'),
@@ -50,17 +52,19 @@ async fn run(call: Call) -> Result<()> {
     let given = &call.given;
     let dry_run = DryRun::of(given)?;
     let session = call.session().await?;
-    let mut chosen = chosen::objects(session, given, &given.arguments, "", false).await?;
+    let mut chosen = objects::found(&call, Wanted { arguments: &given.arguments, ..Wanted::default() }).await?;
     for found in &chosen.found {
-        if let Err(error) = expose(session, given, found, dry_run).await {
+        if let Err(error) = expose(session, &call, found, dry_run).await {
             chosen.errors.push(error);
         }
     }
     together(chosen.errors)
 }
 
-async fn expose(session: &Session, given: &Given, found: &Found, dry_run: DryRun) -> Result<()> {
-    let service = overridden(given, service(given, found)?, "io.k8s.api.core.v1.Service")?;
+async fn expose(session: &Session, call: &Call, found: &Found, dry_run: DryRun) -> Result<()> {
+    let given = &call.given;
+    let mut service = overridden(given, service(given, found)?, "io.k8s.api.core.v1.Service")?;
+    changes::record(call, &mut service);
     let service = typed::create(session, given, &chosen::core("Service", "services", true), service, dry_run).await?;
     typed::print(given, &service, "exposed", dry_run)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 
-use crate::changes::{DRY_RUN, DryRun, Patch, Writer, manager, report};
+use crate::changes::{DRY_RUN, DryRun, Patch, RECORD, Writer, manager, record, report};
 use crate::command::{Call, Command, Completes};
 use crate::failure::together;
 use crate::files;
@@ -20,6 +20,7 @@ const COMMON: &[Flag] = &[
     SELECTOR,
     FIELD_SELECTOR,
     DRY_RUN,
+    RECORD,
     Flag::switch("list", "Print what the objects have"),
     Flag::switch("local", "Change what the file has, and do not ask the server"),
     Flag::switch("overwrite", "Change values that are there already"),
@@ -146,8 +147,13 @@ async fn one(call: &Call, marks: Marks, changes: &Changes, item: Item, dry_run: 
         Marks::Labels if !given.on("overwrite") && json::compact(&object).len() < json::compact(&item.object).len() => "unlabeled",
         Marks::Labels => "labeled",
     };
+    record(call, &mut object);
     if is_local {
         return Ok((object, done));
+    }
+    // To take the whole map away would also take what others have added meanwhile.
+    if known.is_object() && object["metadata"][marks.field()].is_null() {
+        object["metadata"][marks.field()] = json!({});
     }
     let mut patch = patches::json::between(&item.object, &object);
     if !version.is_empty() {

@@ -2,10 +2,9 @@
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
-use kinds::patch::json_patch;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::changes::{DRY_RUN, DryRun, Patch, Writer, manager, report};
+use crate::changes::{DRY_RUN, DryRun, Patch, RECORD, Writer, manager, record_at, report};
 use crate::command::{Call, Command, Completes};
 use crate::failure::{status, together};
 use crate::files;
@@ -28,6 +27,7 @@ pub static PATCH: Command = Command {
         output::FLAGS,
         &[
             DRY_RUN,
+            RECORD,
             manager("kubectl-patch"),
             Flag::text("patch", "The patch").short('p'),
             Flag::text("patch-file", "A file with the patch"),
@@ -71,7 +71,8 @@ async fn run(call: Call) -> Result<()> {
         }
     };
     let subresource = given.text("subresource");
-    let wanted = Wanted { arguments: &given.arguments, latest: true, local, ..Wanted::default() };
+    let latest = dry_run != DryRun::Client || !files::are_given(given);
+    let wanted = Wanted { arguments: &given.arguments, latest, local, ..Wanted::default() };
     let picked = objects::pick(&call, wanted).await?;
     if picked.items.is_empty() && picked.errors.is_empty() {
         return Err(anyhow!("no objects passed to patch"));
@@ -98,7 +99,12 @@ async fn run(call: Call) -> Result<()> {
         output::begin_anew();
         match result {
             // Upstream does not say here that it was a dry run.
-            Ok(object) => report(given, &object, if object == item.object { "patched (no change)" } else { "patched" }, DryRun::No)?,
+            Ok(object) => {
+                if !local {
+                    record_at(&call, &item.resource.object_path(&item.namespace, &item.name), dry_run).await?;
+                }
+                report(given, &object, if object == item.object { "patched (no change)" } else { "patched" }, DryRun::No)?;
+            }
             Err(error) => errors.push(error),
         }
     }
@@ -124,11 +130,11 @@ fn here(item: &Item, kind: Patch, patch: &[u8]) -> Result<Value> {
     let operations: Vec<Value> = serde_json::from_slice(patch).map_err(|error| anyhow!("error decoding patch: {error}"))?;
     operations.iter().try_fold(item.object.clone(), |object, operation| {
         let path = operation["path"].as_str().unwrap_or_default();
-        json_patch(&object, json!([operation]).to_string().as_bytes()).map_err(|error| {
+        patches::operate(&object, operation).map_err(|error| {
             if operation["op"] == "replace" && object.pointer(path).is_none() {
                 anyhow!("Object to be patched is missing field ({path}: missing value)")
             } else {
-                anyhow!("{error}")
+                error
             }
         })
     })
@@ -136,6 +142,8 @@ fn here(item: &Item, kind: Patch, patch: &[u8]) -> Result<Value> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::resources::Resource;
 
@@ -151,7 +159,7 @@ mod tests {
         for (kind, patch, words) in [
             (Patch::Merge, "{a", "Invalid JSON Patch: key must be a string at line 1 column 2"),
             (Patch::Strategic, "a: [", "unable to parse \"p.yaml\": yaml: line 1: did not find expected ',' or ']'"),
-            (Patch::Json, "[{op: replace, path: /data/b, value: x}]", "Object to be patched is missing field (/data/b: missing value)"),
+            (Patch::Json, "[{op: replace, path: /no/b, value: x}]", "Object to be patched is missing field (/no/b: missing value)"),
             (
                 Patch::Json,
                 "[{op: add, path: /data/b, value: x}, {op: test, path: /data/a, value: x}]",
@@ -161,7 +169,7 @@ mod tests {
             assert_eq!(patched(kind, patch).unwrap_err(), words, "{patch}");
         }
         let wanted = Ok(json!({"data": {"a": "2", "b": "x"}}));
-        assert_eq!(patched(Patch::Json, "[{op: add, path: /data/b, value: x}, {op: replace, path: /data/a, value: '2'}]"), wanted);
+        assert_eq!(patched(Patch::Json, "[{op: replace, path: /data/b, value: x}, {op: replace, path: /data/a, value: '2'}]"), wanted);
         assert_eq!(patched(Patch::Strategic, "data: {a: '2', b: x}"), wanted);
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow};
 use serde_json::Value;
 
 use super::delete::{self, Deletion, cascade, raw};
-use crate::changes::{DRY_RUN, DryRun, SAVE_CONFIG, VALIDATE, Writer, manager, report, validation};
+use crate::changes::{DRY_RUN, DryRun, RECORD, SAVE_CONFIG, VALIDATE, Writer, manager, record, report, validation};
 use crate::command::{Call, Command};
 use crate::failure::{together, with_source};
 use crate::files::{self, Strictness};
@@ -27,6 +27,7 @@ pub static REPLACE: Command = Command {
         delete::FLAGS,
         &[
             DRY_RUN,
+            RECORD,
             SAVE_CONFIG,
             VALIDATE,
             manager("kubectl-replace"),
@@ -81,6 +82,7 @@ async fn run(call: Call) -> Result<()> {
     let mut errors = Vec::new();
     for mut item in picked.items {
         last_applied::annotate_if(given.on("save-config"), &mut item.object);
+        record(&call, &mut item.object);
         let result = match (force, dry_run) {
             (true, _) => writer.create(&item.resource, &item.namespace, item.object.clone()).await,
             (_, DryRun::Client) => Ok(item.object.clone()),

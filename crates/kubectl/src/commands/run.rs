@@ -47,6 +47,7 @@ const FLAGS: &[Flag] = &[
     Flag::switch("command", "The arguments are the container's command, not the arguments of the image's own"),
     DETACH_KEYS,
     DRY_RUN,
+    changes::RECORD,
     Flag::each("env", "A variable of the container's environment, as NAME=value"),
     Flag::switch("expose", "Also create a service for the pod; needs --port"),
     changes::manager("kubectl-run"),
@@ -81,7 +82,8 @@ async fn run(call: Call) -> Result<()> {
     let is_attached = given.on("attach") || (!given.has("attach") && given.on("stdin"));
     check(&call, dry_run, is_attached)?;
     let name = given.arguments[0].as_str();
-    let pod = overridden(given, pod(given, name)?, "io.k8s.api.core.v1.Pod")?;
+    let mut pod = overridden(given, pod(given, name)?, "io.k8s.api.core.v1.Pod")?;
+    changes::record(&call, &mut pod);
     let session = call.session().await?;
     let pod = create(session, given, &chosen::pods(), pod, dry_run).await?;
     let exposed = if given.on("expose") { expose(session, given, name, dry_run).await.map(Some) } else { Ok(None) };

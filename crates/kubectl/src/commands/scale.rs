@@ -7,11 +7,12 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::changes::{self, DRY_RUN, DryRun, Patch};
-use crate::chosen::{self, Found};
+use crate::chosen::Found;
 use crate::command::{Call, Command, Completes};
 use crate::failure::{is_conflict, together};
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
+use crate::objects::{self, Wanted};
 use crate::session::Session;
 use crate::{files, output};
 
@@ -31,6 +32,7 @@ const FLAGS: &[Flag] = &[
     Flag::switch("all", "All objects of the kind in the namespace"),
     Flag::number("current-replicas", "-1", "Only if this is the size now; -1 is any"),
     DRY_RUN,
+    changes::RECORD,
     Flag::number("replicas", "0", "The new size; required"),
     Flag::text("resource-version", "Only if this is the object's version now"),
     Flag::text("selector", "Only objects with these labels").short('l'),
@@ -53,7 +55,8 @@ async fn run(call: Call) -> Result<()> {
     }
     let dry_run = DryRun::of(given)?;
     let session = call.session().await?;
-    let mut chosen = chosen::objects(session, given, &given.arguments, given.text("selector"), given.on("all")).await?;
+    let wanted = Wanted { arguments: &given.arguments, selector: given.text("selector"), all: given.on("all"), ..Wanted::default() };
+    let mut chosen = objects::found(&call, wanted).await?;
     if !given.text("resource-version").is_empty() && chosen.found.len() > 1 {
         return Err(anyhow!("cannot use --resource-version with multiple resources"));
     }
@@ -67,7 +70,8 @@ async fn run(call: Call) -> Result<()> {
             chosen.errors.push(error);
             continue;
         }
-        if ["", "apps"].contains(&found.resource.group.as_str()) {
+        changes::record_at(&call, &found.path(), dry_run).await?;
+        if ["", "apps"].contains(&found.resource.group.as_str()) && found.object["spec"].is_object() {
             found.object["spec"]["replicas"] = given.number("replicas").into();
         }
         changes::report(given, &found.object, "scaled", dry_run)?;

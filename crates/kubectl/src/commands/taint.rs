@@ -28,6 +28,7 @@ pub static TAINT: Command = Command {
 const FLAGS: &[Flag] = &[
     Flag::switch("all", "All nodes of the cluster"),
     DRY_RUN,
+    changes::VALIDATE,
     changes::manager("kubectl-taint"),
     Flag::switch("overwrite", "Replace taints with the same key and effect"),
     Flag::text("selector", "All nodes with these labels").short('l'),
@@ -69,6 +70,7 @@ async fn run(call: Call) -> Result<()> {
     }
     let changes = parse(taints).map_err(|error| call.misuse(error))?;
     let dry_run = DryRun::of(given)?;
+    changes::validation(given)?;
     if !["node", "nodes", "no"].contains(&kind.to_lowercase().as_str()) {
         return Err(anyhow!("invalid resource type {kind}, only node types are supported"));
     }

@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use crate::changes::{DRY_RUN, DryRun, Patch, VALIDATE, Writer, manager, report};
+use crate::changes::{DRY_RUN, DryRun, Patch, RECORD, VALIDATE, Writer, manager, report};
 use crate::command::{Call, Command, Completes};
 use crate::commands::edit::{self, Mode};
 use crate::failure::{is_not_found, together, with_source};
@@ -41,7 +41,7 @@ pub static EDIT: Command = Command {
     about: "Edit latest last-applied-configuration annotations of a resource/object",
     examples: "# Edit what counts as applied to a deployment\nkubectl apply edit-last-applied deployment/web",
     usage: "(RESOURCE/NAME | -f FILENAME)",
-    flags: &[files::FLAGS, output::FLAGS, &[manager("kubectl-client-side-apply"), VALIDATE, edit::LINE_ENDINGS]],
+    flags: &[files::FLAGS, output::FLAGS, &[manager("kubectl-client-side-apply"), RECORD, VALIDATE, edit::LINE_ENDINGS]],
     completes: Completes::Objects,
     run: Some(|call| Box::pin(edit::run(call, Mode::LastApplied))),
     ..Command::EMPTY

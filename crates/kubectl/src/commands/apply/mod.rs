@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use self::patcher::{Force, Patcher};
 use super::delete;
-use crate::changes::{DRY_RUN, DryRun, VALIDATE, Writer, manager, report, validation};
+use crate::changes::{DRY_RUN, DryRun, RECORD, VALIDATE, Writer, manager, record, report, validation};
 use crate::command::{Call, Command};
 use crate::failure::{is_not_found, together, with_source};
 use crate::files::{self, Strictness};
@@ -49,6 +49,7 @@ pub static APPLY: Command = Command {
         SERVER_SIDE,
         &[
             DRY_RUN,
+            RECORD,
             VALIDATE,
             Flag::switch("all", "With --prune: all objects that were applied, whatever their labels"),
             Flag::switch("openapi-patch", "Calculate with what the server says of its types. This program knows them itself")
@@ -94,6 +95,7 @@ async fn run(call: Call) -> Result<()> {
     // What is wrong with files counts as one failure.
     let (mut errors, mut applied) = (Vec::from_iter(together(picked.errors).err()), Vec::new());
     for mut item in picked.items {
+        record(&call, &mut item.object);
         let result = if given.on("server-side") {
             server_side::apply(&writer, &mut item, given.on("force-conflicts")).await.map(|()| "serverside-applied")
         } else {
@@ -114,7 +116,9 @@ async fn run(call: Call) -> Result<()> {
     }
     together(errors)?;
     let uids = applied.iter().filter_map(|item| item.object["metadata"]["uid"].as_str().map(str::to_owned)).collect();
-    let namespaces = applied.iter().map(|item| item.namespace.clone()).filter(|namespace| !namespace.is_empty()).collect();
+    // The one that is named counts even when the files have nothing left in it.
+    let named = given.text("namespace").to_owned();
+    let namespaces = applied.iter().map(|item| item.namespace.clone()).chain([named]).filter(|namespace| !namespace.is_empty()).collect();
     if prints_objects {
         let mut objects: Vec<Value> = applied.into_iter().map(|item| item.object).collect();
         if objects.len() == 1 {
@@ -145,6 +149,8 @@ fn check(given: &Given, dry_run: DryRun) -> Result<()> {
     } else if given.on("prune") && !all && selector.is_empty() {
         "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all flag. If you did not mean to prune all \
          resources, specify a label selector"
+    } else if given.on("prune") && server_side {
+        "--prune is in alpha and doesn't currently work on objects created by server-side apply"
     } else if !given.text("subresource").is_empty() && !server_side {
         "--subresource can only be specified for --server-side"
     } else {
@@ -161,10 +167,13 @@ async fn one(patcher: &Patcher<'_>, item: &mut Item) -> Result<&'static str> {
     }
     let writer = &patcher.writer;
     let mut modified = item.object.clone();
+    let marks = modified.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
+    marks.into_iter().flatten().filter(|(_, value)| value.is_null()).for_each(|(_, value)| *value = "".into());
     annotation::annotate(&mut modified);
     let live = match writer.get(&item.resource, &item.namespace, &item.name).await {
         Ok(live) => live,
         Err(error) if is_not_found(&error) => {
+            drop_nulls(&mut modified);
             item.object = match writer.dry_run {
                 DryRun::Client => modified,
                 _ => writer
@@ -190,6 +199,18 @@ async fn one(patcher: &Patcher<'_>, item: &mut Item) -> Result<&'static str> {
     let (is_changed, object) = patcher.bring(item, &modified, live).await?;
     item.object = object;
     Ok(if is_changed { "configured" } else { "unchanged" })
+}
+
+/// Null says that a field is to go. In a new object the server would make an empty label or selector of it.
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
+    }
 }
 
 async fn delete_leftovers(

@@ -11,7 +11,7 @@ use crate::fields::Fields;
 use crate::flags::{Flag, Given};
 use crate::resources::Resource;
 use crate::session::Session;
-use crate::{files, output};
+use crate::{files, objects, output, typed};
 
 pub static RECONCILE: Command = Command {
     name: "reconcile",
@@ -29,6 +29,8 @@ const FLAGS: &[Flag] = &[
     Flag::switch("remove-extra-permissions", "Also take away what the files do not say"),
     Flag::switch("remove-extra-subjects", "Also take rights from those whom the files do not name"),
 ];
+
+const SELECTORS: &str = "aggregationRule.clusterRoleSelectors";
 
 /// What was found out about an object.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -53,21 +55,22 @@ async fn run(call: Call) -> Result<()> {
     }
     let session = call.session().await?;
     for document in files::read(given).await? {
-        let object = document.object;
+        let object = &document.object;
         let (version, kind) = (object.text("apiVersion"), object.text("kind"));
         let Some(version) = version.strip_prefix("rbac.authorization.k8s.io/") else { continue };
         if version != "v1" {
             return Err(anyhow!("only rbac.authorization.k8s.io/v1 is supported: not *{version}.{kind}"));
         }
-        let resource = session.resources().await?.of_kind(object.text("apiVersion"), kind)?.clone();
-        reconcile(session, given, &resource, object, dry_run).await?;
+        let item = objects::mapped(session, document).await?;
+        reconcile(session, given, &item.resource, item.object, dry_run).await?;
     }
     Ok(())
 }
 
 async fn reconcile(session: &Session, given: &Given, resource: &Resource, mut wanted: Value, dry_run: DryRun) -> Result<()> {
-    if resource.is_namespaced && !wanted.has("metadata.namespace") {
-        wanted["metadata"]["namespace"] = session.namespace.clone().into();
+    // As the server has them: `apiGroup: ""` makes no other subject.
+    for subject in wanted.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten() {
+        *subject = typed::filled(subject.take());
     }
     let is_role = resource.kind.ends_with("Role");
     let namespace = wanted.text("metadata.namespace").to_owned();
@@ -114,8 +117,18 @@ fn compare(present: Option<&Value>, wanted: &Value, is_role: bool, removes: bool
         return Difference { done: "create", missing: wanted.list(field).to_vec(), object: wanted.clone(), ..Difference::default() };
     };
     let (has, needs) = (present.list(field), wanted.list(field));
-    let (missing, extra) = if is_role { (uncovered(has, needs), uncovered(needs, has)) } else { (absent(has, needs), absent(needs, has)) };
+    let (selects, should) = (present.list(SELECTORS), wanted.list(SELECTORS));
+    let (missing, mut extra) =
+        if is_role { (uncovered(has, needs), uncovered(needs, has)) } else { (absent(has, needs), absent(needs, has)) };
+    if !selects.is_empty() && !should.is_empty() {
+        // The controller has gathered them.
+        extra.clear();
+    }
     let mut object = present.clone();
+    let selectors = if removes || should.is_empty() { should.to_vec() } else { [selects, &absent(selects, should)].concat() };
+    if selectors != selects {
+        object["aggregationRule"] = if selectors.is_empty() { Value::Null } else { json!({"clusterRoleSelectors": selectors}) };
+    }
     if removes && !extra.is_empty() {
         object[field] = needs.into();
     } else if !missing.is_empty() {
@@ -241,5 +254,18 @@ mod tests {
         assert_eq!(compare(Some(&role(&["*"], &["*"])), &wanted, true, false).done, "");
         assert_eq!(compare(None, &wanted, true, false).done, "create");
         assert_eq!(rule(&right("get")), "{Verbs:[get] APIGroups:[] Resources:[pods] ResourceNames:[] NonResourceURLs:[]}");
+    }
+
+    #[test]
+    fn a_role_gathers_from_those_that_the_file_names_too() {
+        let role = |labels: &[&str]| {
+            let selectors: Vec<Value> = labels.iter().map(|label| json!({"matchLabels": {*label: "true"}})).collect();
+            json!({"aggregationRule": {"clusterRoleSelectors": selectors}})
+        };
+        assert_eq!(compare(Some(&role(&["a"])), &role(&["b"]), true, false).object, role(&["a", "b"]));
+        assert_eq!(compare(Some(&role(&["a"])), &role(&["b"]), true, true).object, role(&["b"]));
+        let mut gathered = role(&["a"]);
+        gathered["rules"] = json!([{"verbs": ["get"], "nonResourceURLs": ["/"]}]);
+        assert_eq!(compare(Some(&gathered), &role(&["a"]), true, true).done, "");
     }
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::delete::raw;
 use super::edit::{self, Mode};
-use crate::changes::{DRY_RUN, DryRun, SAVE_CONFIG, VALIDATE, Writer, manager, report, validation};
+use crate::changes::{DRY_RUN, DryRun, RECORD, SAVE_CONFIG, VALIDATE, Writer, manager, record, report, validation};
 use crate::command::{Call, Command};
 use crate::failure::{together, with_source};
 use crate::files::{self, Strictness};
@@ -37,6 +37,7 @@ pub static CREATE: Command = Command {
         output::FLAGS,
         &[
             SELECTOR,
+            RECORD,
             edit::LINE_ENDINGS,
             Flag::switch("edit", "Edit the objects before they are created"),
             Flag::text("raw", "Send POST with the file to this path of the server"),
@@ -90,6 +91,7 @@ async fn run(call: Call) -> Result<()> {
     let mut errors = Vec::new();
     for mut item in picked.items {
         last_applied::annotate_if(given.on("save-config"), &mut item.object);
+        record(&call, &mut item.object);
         let result = match writer.dry_run {
             DryRun::Client => Ok(item.object),
             _ => writer.create(&item.resource, &item.namespace, item.object).await,

@@ -94,10 +94,10 @@ fn judge(pod: &Value, given: &Given, orphaned: Option<String>) -> Verdict {
         return Verdict::Stays;
     }
     let (is_over, force) = (["Succeeded", "Failed"].contains(&pod.text("status.phase")), given.on("force"));
-    let controller = fields::controller(pod);
+    let mut controller = fields::controller(pod);
     if !is_over && controller.is_some_and(|owner| owner["kind"] == "DaemonSet") {
         match orphaned {
-            Some(_) if force => return Verdict::Told(true, "deleting Pods that declare no controller"),
+            Some(_) if force => controller = None,
             Some(why) => return Verdict::Forbids(why),
             None if given.on("ignore-daemonsets") => return Verdict::Told(false, "ignoring DaemonSet-managed Pods"),
             None => return Verdict::Forbids("DaemonSet-managed Pods (use --ignore-daemonsets to ignore)".into()),
@@ -155,5 +155,11 @@ mod tests {
             let given = Given::read(&words, DRAIN_FLAGS.iter().collect()).unwrap();
             assert_eq!(judge(pod, &given, None), wanted, "{pod} {flags}");
         }
+        let orphan = json!({"metadata": daemon["metadata"], "spec": data["spec"]});
+        let given = Given::read(&["--force".to_owned()], DRAIN_FLAGS.iter().collect()).unwrap();
+        assert_eq!(
+            judge(&orphan, &given, Some("gone".into())),
+            forbids("Pods with local storage (use --delete-emptydir-data to override)")
+        );
     }
 }

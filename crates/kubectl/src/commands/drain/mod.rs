@@ -3,7 +3,7 @@
 mod evict;
 mod filter;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 
 use crate::changes::{self, DRY_RUN, DryRun, Patch};
@@ -12,7 +12,9 @@ use crate::command::{Call, Command, Completes};
 use crate::failure::Several;
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
+use crate::objects::NOTHING;
 use crate::output::say;
+use crate::patches::go_version;
 use crate::session::Session;
 
 pub static CORDON: Command = Command {
@@ -64,11 +66,23 @@ const DRAIN_FLAGS: &[Flag] = &[
 async fn nodes(call: &Call, session: &Session) -> Result<Vec<Found>> {
     let (names, selector) = (&call.given.arguments, call.given.text("selector"));
     if names.is_empty() {
+        // A variable of a script that is empty must not mean all nodes.
+        if selector.is_empty() {
+            return Err(anyhow!(NOTHING));
+        }
         return chosen::matching(session, &chosen::nodes(), "", selector).await;
     }
     let mut nodes = Vec::new();
     for name in names {
-        nodes.push(chosen::one(session, &chosen::nodes(), name).await?);
+        let node = chosen::one(session, &chosen::nodes(), name).await?;
+        if node.resource.full_name() != "nodes" {
+            return Err(anyhow!(
+                "expected resource of type node, got \"{}, Resource={}\"",
+                go_version(&node.resource),
+                node.resource.plural
+            ));
+        }
+        nodes.push(node);
     }
     Ok(nodes)
 }

@@ -8,7 +8,7 @@ use anyhow::{Result, anyhow};
 use serde_json::Value;
 
 use super::apply::note;
-use crate::changes::{DryRun, Patch, SAVE_CONFIG, VALIDATE, Writer, manager, report, validation};
+use crate::changes::{DryRun, Patch, RECORD, SAVE_CONFIG, VALIDATE, Writer, manager, record, report, validation};
 use crate::command::{Call, Command, Completes};
 use crate::failure::{Ended, is_invalid, is_not_found, status, together};
 use crate::files::{self, Document, Documents, Strictness};
@@ -36,6 +36,7 @@ pub static EDIT: Command = Command {
         output::FLAGS,
         &[
             manager("kubectl-edit"),
+            RECORD,
             SAVE_CONFIG,
             VALIDATE,
             LINE_ENDINGS,
@@ -247,6 +248,9 @@ impl Editing<'_> {
             if self.mode != Mode::LastApplied && self.call.given.on("save-config") {
                 last_applied::annotate(&mut item.object);
             }
+            if self.mode != Mode::LastApplied {
+                record(self.call, &mut item.object);
+            }
             match self.one(items, &item).await {
                 Ok(()) => {}
                 Err(error) if status(&error).is_some() && self.mode == Mode::Normal => eprintln!("{}", results.add(&error, &item)),
@@ -322,8 +326,9 @@ fn meaning(text: &str) -> Result<Vec<Value>, String> {
     values.map_err(|_| without_comments(text))
 }
 
+/// Lines that are indented stay: they may be part of a script in a ConfigMap.
 fn without_comments(text: &str) -> String {
-    text.lines().filter(|line| !line.trim_start().starts_with('#')).map(|line| format!("{line}\n")).collect()
+    text.lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect()
 }
 
 fn header(mode: Mode, reasons: &[Reason]) -> String {
@@ -362,6 +367,7 @@ mod tests {
         assert!(text.ends_with("relevant failures.\n#\n# pods \"a\" was not valid:\n# * spec: no\n# way\n#\n"), "{text}");
         assert_eq!(meaning("# x\na: 1\n"), meaning("{a: 1}"));
         assert_eq!(without_comments("# x\na: 1 # y\n"), "a: 1 # y\n");
+        assert_eq!(without_comments("# x\na: |\n  #!/bin/sh\n"), "a: |\n  #!/bin/sh\n");
     }
 
     #[test]

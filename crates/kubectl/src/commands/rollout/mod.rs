@@ -9,10 +9,11 @@ pub use history::type_name;
 
 use anyhow::{Result, anyhow};
 
-use crate::chosen::{self, Chosen};
+use crate::chosen::Chosen;
 use crate::command::{Call, Command};
 use crate::files;
 use crate::flags::Flag;
+use crate::objects::{Wanted, found};
 use crate::session::Session;
 
 pub static ROLLOUT: Command = Command {
@@ -33,7 +34,8 @@ async fn objects(call: &Call, session: &Session) -> Result<Chosen> {
     if given.arguments.is_empty() && !files::are_given(given) {
         return Err(anyhow!("required resource not specified"));
     }
-    let chosen = chosen::objects(session, given, &given.arguments, given.text("selector"), true).await?;
+    let wanted = Wanted { arguments: &given.arguments, selector: given.text("selector"), all: true, latest: true, ..Wanted::default() };
+    let chosen = found(call, wanted).await?;
     if chosen.found.is_empty() && chosen.errors.is_empty() {
         eprintln!("No resources found in {} namespace.", session.namespace);
     }

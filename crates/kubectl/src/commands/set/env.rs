@@ -108,7 +108,7 @@ fn variables<'a>(words: impl Iterator<Item = &'a String>) -> Result<(Vec<Value>,
     let (mut new, mut gone) = (Vec::new(), Vec::new());
     let mut add = |word: &str| {
         if let Some((name, value)) = word.split_once('=') {
-            new.push(json!({"name": name, "value": value}));
+            new.push(if value.is_empty() { json!({"name": name}) } else { json!({"name": name, "value": value}) });
         }
     };
     for word in words {
@@ -119,7 +119,7 @@ fn variables<'a>(words: impl Iterator<Item = &'a String>) -> Result<(Vec<Value>,
         } else if word.contains('=') {
             add(word);
         } else {
-            gone.push(word.trim_end_matches('-').to_owned());
+            gone.push(word.strip_suffix('-').ok_or_else(|| anyhow!("unknown environment variable: {word}"))?.to_owned());
         }
     }
     if new.iter().any(|variable| gone.iter().any(|gone| gone == name(variable))) {
@@ -279,5 +279,7 @@ mod tests {
         assert_eq!(updated(known.clone(), &new, &gone), expected);
         assert_eq!(check(&known, &new).unwrap_err().to_string(), "'A' already has a value (0), and --overwrite is false");
         assert!(variables(["A=1", "A-"].map(str::to_owned).iter()).is_err());
+        assert_eq!(variables(["A".to_owned()].iter()).unwrap_err().to_string(), "unknown environment variable: A");
+        assert_eq!(variables(["A=".to_owned()].iter()).unwrap().0, [json!({"name": "A"})]);
     }
 }

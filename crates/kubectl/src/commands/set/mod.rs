@@ -8,7 +8,7 @@ use anyhow::{Result, anyhow};
 use base::Order;
 use serde_json::Value;
 
-use crate::changes::{DRY_RUN, DryRun, Patch, Writer, manager};
+use crate::changes::{DRY_RUN, DryRun, Patch, Writer, manager, record};
 use crate::command::{Call, Command};
 use crate::failure::together;
 use crate::flags::Flag;
@@ -66,6 +66,7 @@ async fn change(
             errors.push(error);
             continue;
         }
+        record(call, &mut object);
         if object == item.object && !always {
             continue;
         }

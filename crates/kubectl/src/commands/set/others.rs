@@ -6,6 +6,7 @@ use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 
 use super::{COMMON, change, named, picked};
+use crate::changes::RECORD;
 use crate::command::{Call, Command, Completes};
 use crate::commands::create::label_selector;
 use crate::files::FILENAME;
@@ -22,6 +23,7 @@ pub static SELECTOR: Command = Command {
         output::FLAGS,
         &[
             FILENAME,
+            RECORD,
             Flag::switch("recursive", "Also read the folders inside the folders that -f names").short('R').default("true"),
             Flag::text("resource-version", "Only if the object has this version. For a single object"),
         ],

@@ -4,6 +4,7 @@ use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 
 use super::{COMMON, CONTAINERS, change, containers, picked, pod_spec};
+use crate::changes::RECORD;
 use crate::command::{Call, Command, Completes};
 use crate::commands::create::quantities;
 use crate::commands::label::pairs_of;
@@ -18,7 +19,7 @@ pub static IMAGE: Command = Command {
     examples: "# Another image for one container\nkubectl set image deployment/nginx nginx=nginx:1.9.1\n\n# For all containers\nkubectl set image daemonset abc \
                '*=nginx:1.9.1'",
     usage: "(-f FILENAME | TYPE NAME) CONTAINER_NAME_1=CONTAINER_IMAGE_1 ... CONTAINER_NAME_N=CONTAINER_IMAGE_N",
-    flags: &[COMMON, files::FLAGS, output::FLAGS, &[SELECTOR]],
+    flags: &[COMMON, files::FLAGS, output::FLAGS, &[SELECTOR, RECORD]],
     completes: Completes::Objects,
     run: Some(|call| Box::pin(image(call))),
     ..Command::EMPTY
@@ -36,6 +37,7 @@ pub static RESOURCES: Command = Command {
         &[
             SELECTOR,
             CONTAINERS,
+            RECORD,
             Flag::text("limits", "What a container may have at most: cpu=100m,memory=256Mi"),
             Flag::text("requests", "What a container needs: cpu=100m,memory=256Mi"),
         ],
@@ -51,7 +53,7 @@ pub static SERVICE_ACCOUNT: Command = Command {
     about: "Update the service account of a resource",
     examples: "# Another service account\nkubectl set serviceaccount deployment nginx-deployment serviceaccount1",
     usage: "(-f FILENAME | TYPE NAME) SERVICE_ACCOUNT",
-    flags: &[COMMON, files::FLAGS, output::FLAGS],
+    flags: &[COMMON, files::FLAGS, output::FLAGS, &[RECORD]],
     completes: Completes::Objects,
     run: Some(|call| Box::pin(service_account(call))),
     ..Command::EMPTY
@@ -72,9 +74,10 @@ async fn image(call: Call) -> Result<()> {
     if images.len() > 1 && images.iter().any(|(name, _)| name == "*") {
         return Err(anyhow!("all containers are already specified by *, but saw more than one container_name=container_image pairs"));
     }
-    change(&call, items, "image updated", false, &mut |item, object| {
+    // A name that an object does not have keeps no other container from its image.
+    let mut errors = Vec::new();
+    let result = change(&call, items, "image updated", false, &mut |item, object| {
         let spec = pod_spec(item, object)?;
-        let mut errors = Vec::new();
         for (name, image) in &images {
             let found = containers(spec, name);
             if found.is_empty() {
@@ -82,9 +85,11 @@ async fn image(call: Call) -> Result<()> {
             }
             found.into_iter().for_each(|container| container["image"] = image.clone().into());
         }
-        together(errors)
+        Ok(())
     })
-    .await
+    .await;
+    errors.extend(result.err());
+    together(errors)
 }
 
 async fn resources(call: Call) -> Result<()> {
