@@ -122,8 +122,10 @@ impl LeaderElector {
 
     /// Whether this process holds the Lease now.
     async fn try_acquire_or_renew(&mut self) -> Result<bool, Error> {
+        let current = self.leases.get_opt(&self.options.name).await?;
+        // After the answer, which may tell of a renewal that came while it was waited for.
         let now = base::clock::monotonic();
-        let Some(current) = self.leases.get_opt(&self.options.name).await? else {
+        let Some(current) = current else {
             return match self.leases.create(&PostParams::default(), &self.new_lease()).await {
                 Ok(lease) => {
                     self.observed = Some((lease, now));
@@ -280,5 +282,16 @@ mod tests {
         tasks.stop();
         assert_eq!(elector.hold(&tasks).await, Ended::Released);
         assert!(script.requests()[2].contains("\"holderIdentity\":\"\""), "{:?}", script.requests());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_answer_does_not_shorten_anothers_lease() {
+        let slow = tower::service_fn(|_: http::Request<kube::client::Body>| async {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            Ok::<_, tower::BoxError>(http::Response::new(kube::client::Body::from(lease("other").into_bytes())))
+        });
+        let mut elector = LeaderElector::new(Client::new(slow, "default"), LeaderOptions::new("kube-system", "kcm", "me"));
+        assert!(!elector.try_acquire_or_renew().await.expect("an answer"));
+        assert_eq!(elector.observed.map(|(_, since)| since), Some(base::clock::monotonic()));
     }
 }

@@ -21,6 +21,8 @@ const PAGE: u32 = 500;
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A watch that ends sooner than this and brought nothing counts as a failure.
 const SHORT_WATCH: Duration = Duration::from_secs(1);
+/// Failures that lie so far apart have nothing to do with each other.
+const LONG_WATCH: Duration = Duration::from_secs(60);
 
 /// Which objects of a collection: a field selector and a label selector, both may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -73,7 +75,7 @@ impl Step<dyn AnyObject> {
 enum End {
     /// By its timeout or by the server: go on from the last revision.
     Closed { short: bool },
-    /// The revision is too old: list again.
+    /// There is no way on from the revision: list again.
     Expired,
     /// The server cannot stream lists.
     NoStreaming,
@@ -106,12 +108,17 @@ impl Follower<'_> {
     async fn run(mut self) {
         let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30)).with_jitter(0.5);
         loop {
-            match self.round().await {
+            let started = base::clock::monotonic();
+            let end = self.round().await;
+            if started.elapsed() >= LONG_WATCH {
+                backoff.reset();
+            }
+            match end {
                 Ok(End::Closed { short: false }) => backoff.reset(),
                 Ok(End::Closed { short: true }) => tokio::time::sleep(backoff.next_delay()).await,
                 Ok(End::NoStreaming) => self.streaming = false,
                 Ok(End::Expired) => {
-                    tracing::debug!(resource = self.collection.url(), "the watch's revision is too old, listing again");
+                    tracing::debug!(resource = self.collection.url(), "the watch cannot go on from its revision, listing again");
                     self.revision = None;
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
@@ -186,15 +193,23 @@ impl Follower<'_> {
             let event = match tokio::time::timeout_at(deadline, events.try_next()).await {
                 Err(_) | Ok(Ok(None)) => break,
                 Ok(Ok(Some(event))) => event,
-                Ok(Err(error)) => return expired_or(error),
+                Ok(Err(error)) => return expired_or(error).map_err(|error| self.broken(error)),
             };
             quiet = false;
             if let WatchEvent::Error(status) = event {
-                return expired_or(Error::Api(status));
+                return expired_or(Error::Api(status)).map_err(|error| self.broken(error));
             }
             self.report(event, &mut listing);
         }
         Ok(End::Closed { short: quiet && started.elapsed() < SHORT_WATCH })
+    }
+
+    /// An event that cannot be sent or read would come again from the same revision, also when its object is long gone.
+    fn broken(&mut self, error: Error) -> Error {
+        if matches!(&error, Error::SerdeError(_)) || matches!(&error, Error::Api(status) if status.code != 429) {
+            self.revision = None;
+        }
+        error
     }
 
     fn report(&mut self, event: WatchEvent<AnyArc>, listing: &mut bool) {
@@ -224,6 +239,10 @@ impl Follower<'_> {
             WatchEvent::Error(_) => return,
         };
         (self.sink)(step);
+        // Half a list is no place to go on from.
+        if *listing {
+            return;
+        }
         (self.sink)(Step::Seen(number));
         self.revision = revision.or(self.revision.take());
     }
@@ -238,10 +257,11 @@ fn may_not_stream(code: u16) -> bool {
     matches!(code, 400 | 422 | 500)
 }
 
-/// 410 means that the server no longer has the revision; anything else is a failure.
+/// The server no longer has the revision (410), or never had it, as when its store came from a backup. Anything else is a failure.
 fn expired_or(error: Error) -> Result<End, Error> {
     match error {
         Error::Api(status) if status.code == 410 || status.reason == "Expired" || status.reason == "Gone" => Ok(End::Expired),
+        Error::Api(status) if status.code == 504 && status.message.contains("Too large resource version") => Ok(End::Expired),
         error => Err(error),
     }
 }
@@ -319,5 +339,48 @@ mod tests {
             script.code(0, code);
             check(script, &["listing", "listed a", "listed b", "complete", "seen 5", "applied c", "seen 6"]).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lists_again_when_there_is_no_way_on() {
+        let mut ahead = status(504, "Timeout");
+        ahead["message"] = "Timeout: Too large resource version: 7, current: 4".into();
+        let unreadable = serde_json::json!({"metadata": {"name": "x"}, "data": 1});
+        let answers = [
+            (ahead.to_string(), 504, true),
+            (event("ERROR", status(500, "InternalError")), 200, true),
+            (event("ADDED", unreadable), 200, true),
+            (event("ERROR", status(429, "TooManyRequests")), 200, false),
+            (status(503, "ServiceUnavailable").to_string(), 503, false),
+        ];
+        for (answer, code, lists) in answers {
+            let script = Script::new([initial_events_end(7), answer.clone()]);
+            script.code(1, code);
+            check(script.clone(), &["listing", "complete", "seen 7"]).await;
+            assert_eq!(!script.requests()[2].contains("resourceVersion=7"), lists, "{answer}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_that_is_cut_off_begins_again() {
+        let script = Script::new([event("DELETED", config_map("a", 3)), initial_events_end(7)]);
+        check(script, &["listing", "deleted a", "listing", "complete", "seen 7"]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failures_far_apart_are_not_waited_for_longer_and_longer() {
+        let silent = tower::service_fn(|_: http::Request<kube::client::Body>| async {
+            tokio::time::sleep(Duration::from_secs(90)).await;
+            Err::<http::Response<kube::client::Body>, tower::BoxError>("silence".into())
+        });
+        let asked = Arc::new(parking_lot::Mutex::new(0));
+        let count = asked.clone();
+        let counted = tower::ServiceExt::map_request(silent, move |request: http::Request<kube::client::Body>| {
+            *count.lock() += 1;
+            request
+        });
+        let (api, selection) = (Api::<ConfigMap>::all(kube::Client::new(counted, "default")), Selection::default());
+        _ = tokio::time::timeout(Duration::from_secs(20 * 91), follow(&api, &selection, drop)).await;
+        assert_eq!(*asked.lock(), 21);
     }
 }

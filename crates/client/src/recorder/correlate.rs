@@ -13,7 +13,7 @@ use crate::limit::TokenBucket;
 /// Similar events with different notes before they are combined, and for how long they count as similar.
 const MAX_SIMILAR: usize = 10;
 const SIMILAR_FOR: Duration = Duration::from_secs(600);
-/// Events about one object at once, and one more every five minutes.
+/// Events of one type about one object at once, and one more every five minutes.
 const SPAM_BURST: u32 = 25;
 const SPAM_RATE: f64 = 1.0 / 300.0;
 /// Entries kept; half of them, the oldest, go when it is full.
@@ -87,12 +87,12 @@ impl Correlator {
 fn spam_key(occurrence: &Occurrence) -> String {
     let object = &occurrence.regarding;
     let parts = [&object.kind, &object.namespace, &object.name, &object.uid, &object.api_version];
-    parts.map(|part| part.as_deref().unwrap_or_default()).join("\n")
+    parts.map(|part| part.as_deref().unwrap_or_default()).join("\n") + "\n" + occurrence.event_type.as_str()
 }
 
 fn group_key(occurrence: &Occurrence) -> String {
     let path = occurrence.regarding.field_path.as_deref().unwrap_or_default();
-    [&spam_key(occurrence), path, occurrence.event_type.as_str(), &occurrence.reason, &occurrence.action].join("\n")
+    [&spam_key(occurrence), path, &occurrence.reason, &occurrence.action].join("\n")
 }
 
 /// A map that forgets what was not used for long once it is full.
@@ -167,6 +167,8 @@ mod tests {
         let written = (0..50).filter(|_| correlator.correlate(occurrence("a", "same"), now).is_some()).count();
         assert_eq!(written, SPAM_BURST as usize - 12);
         assert!(correlator.correlate(occurrence("b", "same"), now).is_some(), "another object has its own budget");
+        let warning = Occurrence { event_type: EventType::Warning, ..occurrence("a", "same") };
+        assert!(correlator.correlate(warning, now).is_some(), "and so has the other type");
         let later = now + Duration::from_secs(301);
         assert!(correlator.correlate(occurrence("a", "same"), later).is_some());
     }
