@@ -15,11 +15,11 @@ impl Shared {
             self.outcomes.forget_nomination(&other).await;
         }
         // The last one goes when the pod may be woken again: its end is the event that wakes it.
-        let Some((last, others)) = room.victims.split_last() else { return self.release(pod) };
-        let evictions = others.iter().map(|victim| self.evict(victim, pod, &room.node));
+        let Some(last) = room.victims.len().checked_sub(1) else { return self.release(pod) };
+        let evictions = (0..last).map(|at| self.evict(room.victim(at), pod));
         let mut done = futures::future::join_all(evictions).await.into_iter().all(|done| done);
         self.release(pod);
-        done &= self.evict(last, pod, &room.node).await;
+        done &= self.evict(room.victim(last), pod).await;
         if !done {
             // No event may come: the pod is tried again without one.
             self.state.lock().queue.retry(&pod.uid, clock::monotonic());
@@ -27,8 +27,8 @@ impl Shared {
         }
     }
 
-    async fn evict(&self, victim: &PodInfo, pod: &PodInfo, node: &str) -> bool {
-        if self.state.lock().call_off(&victim.uid) {
+    async fn evict(&self, (victim, node): (&PodInfo, &str), pod: &PodInfo) -> bool {
+        if self.state.lock().call_off(&victim.uid, node) {
             self.changes.send_modify(|count| *count += 1);
             return true;
         }

@@ -64,6 +64,7 @@ impl Placer {
             let order = |queued: &QueuedPod| (Reverse(queued.pod.priority), queued.since);
             order(one).cmp(&order(other)).then_with(|| one.pod.uid.cmp(&other.pod.uid))
         });
+        let guests: Vec<_> = pods.iter().filter_map(|queued| self.guest(&queued.pod.uid)).collect();
         let turn = match self.placements(&pods, key) {
             Some(placements) => self.try_placements(pods, key, &placements),
             None if self.cluster.groups.make_room => match self.try_as_a_whole(pods, key, now) {
@@ -73,6 +74,7 @@ impl Placer {
             None => self.try_all(pods),
         };
         self.end_turn(turn, key, now);
+        guests.into_iter().for_each(|guest| self.see_off(Some(guest)));
     }
 
     /// What it places and promises counts for those that come after.

@@ -172,8 +172,6 @@ impl Outcomes {
         let options = DeleteParams { preconditions: Some(same), ..DeleteParams::default() };
         match self.api(victim).delete(&victim.key.name, &options).await {
             Ok(()) => {
-                // A group drives pods away from several nodes.
-                let node = victim.node_name().unwrap_or(node);
                 let note = format!("Preempted by pod {} on node {node}", preemptor.uid);
                 self.recorder.event(&client::object_ref(victim.pod.as_ref()), EventType::Normal, "Preempted", "Preempting", note);
                 true

@@ -1,6 +1,6 @@
 //! What the scheduler knows, and its decisions: events come in, placements come out. No I/O: the API is up to `scheduler`.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,8 +59,8 @@ pub struct Placer {
     pub start: usize,
     /// Pods that have a node and may not be bound yet.
     pub(crate) waiting: Waiting,
-    /// The uids of pods that have a node and wait for their volumes and devices.
-    pub(crate) preparing: HashSet<String>,
+    /// The uids of pods that have a node and wait for their volumes and devices; true for those that are about to give the node up.
+    pub(crate) preparing: HashMap<String, bool>,
     /// What is decided and was not told yet.
     pub(crate) done: VecDeque<Next>,
     pub(crate) rules: Arc<Rules>,
@@ -96,7 +96,7 @@ impl Placer {
             queue,
             start: 0,
             waiting: Waiting::new(),
-            preparing: HashSet::new(),
+            preparing: HashMap::new(),
             done: VecDeque::new(),
             rules,
             wake,
@@ -144,14 +144,14 @@ impl Placer {
     }
 
     /// The pod with the node on which room is kept for it.
-    fn guest(&self, uid: &str) -> Option<(Arc<PodInfo>, String)> {
+    pub(crate) fn guest(&self, uid: &str) -> Option<(Arc<PodInfo>, String)> {
         let nominations = self.cluster.nominations();
         let node = nominations.node_of(uid)?;
         Some((nominations.on(node).iter().find(|pod| pod.uid == uid)?.clone(), node.to_owned()))
     }
 
     /// Room that was kept in vain is for others.
-    fn see_off(&mut self, guest: Option<(Arc<PodInfo>, String)>) {
+    pub(crate) fn see_off(&mut self, guest: Option<(Arc<PodInfo>, String)>) {
         let Some((pod, node)) = guest else { return };
         let now = self.cluster.nominations().node_of(&pod.uid).or_else(|| Some(&*self.cluster.node_of(&pod.uid)?.name));
         if now != Some(&node) {
@@ -160,12 +160,16 @@ impl Placer {
     }
 
     /// A pod that is in the way and not bound yet need not be deleted: it looks for another node. False: it is too late for that.
-    pub(crate) fn call_off(&mut self, uid: &str) -> bool {
+    pub(crate) fn call_off(&mut self, uid: &str, node: &str) -> bool {
+        // It has made way for another pod since it was chosen.
+        if self.cluster.node_of(uid).is_none_or(|now| &*now.name != node) {
+            return true;
+        }
         if let Some(waiter) = self.waiting.remove(uid) {
             self.undo(&waiter.queued, &waiter.node, true);
             return true;
         }
-        self.preparing.remove(uid)
+        self.preparing.get_mut(uid).map(|gives_up| *gives_up = true).is_some()
     }
 
     pub(crate) fn reject(&mut self, queued: QueuedPod, no_fit: NoFit, now: Instant) {
@@ -190,6 +194,7 @@ impl Placer {
 
     /// The placement did not come about: the node is free again. `again`: the pod waits, unless events have told that it is gone or bound.
     pub fn undo(&mut self, queued: &QueuedPod, node: &str, again: bool) {
+        self.preparing.remove(&queued.pod.uid);
         self.release(&queued.pod, node);
         let known = self.cluster.node_of(&queued.pod.uid).and_then(|node| node.pods.iter().find(|pod| pod.uid == queued.pod.uid));
         if known.is_none_or(|known| known.node_name().is_some()) {

@@ -94,7 +94,15 @@ impl Shared {
     pub(crate) async fn prepare_claims(&self, pod: &PodInfo, node: &str) -> Result<(), BindError> {
         let Some(profile) = self.profile(pod) else { return Err(BindError::Gone) };
         let done = tokio::time::timeout(profile.volume_timeout, self.pre_bind(pod, node)).await;
-        let is_called_off = !self.state.lock().preparing.remove(&pod.uid);
+        let is_called_off = {
+            let preparing = &mut self.state.lock().preparing;
+            let is_called_off = preparing.remove(&pod.uid) != Some(false);
+            if is_called_off || !matches!(done, Ok(Ok(()))) {
+                // Until `undo`: nobody has to delete it meanwhile.
+                preparing.insert(pod.uid.clone(), true);
+            }
+            is_called_off
+        };
         let cause = match done.unwrap_or_else(|_| Err(Some(failed("VolumeBinding", "context deadline exceeded")))) {
             Ok(()) if is_called_off => "the node is needed for a pod of higher priority".into(),
             Ok(()) => return Ok(()),
@@ -163,7 +171,7 @@ impl Shared {
         let state = self.state.lock();
         let node = state.cluster.node(node).filter(|_| state.cluster.is_placed(&pod.uid))?;
         let profile = self.profile(pod)?;
-        if !state.preparing.contains(&pod.uid) {
+        if state.preparing.get(&pod.uid) != Some(&false) {
             // It was called off: there is nothing to wait for.
             return Some(("", PreBind::Ready));
         }

@@ -31,12 +31,23 @@ pub struct Room {
     /// How many of them are protected by a PodDisruptionBudget that allows no more.
     pub violations: usize,
     cost: Cost,
+    /// The node of each victim, where room is made on several.
+    nodes: Vec<String>,
 }
 
 impl Room {
     pub fn new(node: String, victims: Vec<Arc<PodInfo>>, violations: usize) -> Arc<Self> {
+        Self::across(node, victims, Vec::new(), violations)
+    }
+
+    pub fn across(node: String, victims: Vec<Arc<PodInfo>>, nodes: Vec<String>, violations: usize) -> Arc<Self> {
         let cost = cost(&victims, violations);
-        Arc::new(Self { node, victims, violations, cost })
+        Arc::new(Self { node, victims, violations, cost, nodes })
+    }
+
+    /// The victim at this place, with the node on which it is in the way.
+    pub fn victim(&self, at: usize) -> (&PodInfo, &str) {
+        (&self.victims[at], self.nodes.get(at).unwrap_or(&self.node))
     }
 }
 

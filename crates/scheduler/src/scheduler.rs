@@ -173,7 +173,7 @@ impl Shared {
             let prepares = decision.is_ok() && waits_for_claims(&queued.pod);
             let permit = Some(permit).filter(|_| !prepares);
             if prepares {
-                self.state.lock().preparing.insert(queued.pod.uid.clone());
+                self.state.lock().preparing.insert(queued.pod.uid.clone(), false);
             }
             tasks.spawn("scheduler-outcome", async move {
                 shared.carry_out(queued, decision).await;

@@ -116,7 +116,7 @@ impl Placer {
         let mut turn = self.try_all(pods.to_vec());
         leaving.iter().flat_map(|unit| &unit.pods).for_each(|(pod, node)| self.cluster.assume(pod.clone(), node));
         let violations = leaving.iter().filter(|unit| unit.worth.0).count();
-        let victims: Vec<_> = leaving.iter().flat_map(|unit| &unit.pods).map(|(pod, _)| pod.clone()).collect();
+        let (victims, nodes): (Vec<_>, Vec<_>) = leaving.iter().flat_map(|unit| &unit.pods).cloned().unzip();
         if victims.is_empty() || turn.placed.is_empty() {
             return Some(turn);
         }
@@ -125,7 +125,7 @@ impl Placer {
         self.release(&queued.pod, &node);
         self.cluster.remove_pod(&queued.pod.uid);
         self.cluster.nominate(&queued.pod, &node);
-        turn.promised.push((queued, NoFit::new(WAITS.into(), []), Room::new(node, victims, violations)));
+        turn.promised.push((queued, NoFit::new(WAITS.into(), []), Room::across(node, victims, nodes, violations)));
         Some(turn)
     }
 

@@ -62,6 +62,9 @@ impl Played {
                 Next::Nothing => break,
                 Next::Decided(queued, Ok(node)) => format!("{}: {node}", queued.pod.uid),
                 Next::Decided(queued, Err(outcome)) => {
+                    for (victim, node) in outcome.room.iter().flat_map(|room| (0..room.victims.len()).map(|at| room.victim(at))) {
+                        assert_eq!(self.placer.cluster.node_of(&victim.uid).map(|node| &*node.name), Some(node));
+                    }
                     let victims = outcome.room.iter().flat_map(|room| &room.victims).map(|victim| format!(" -{}", victim.uid));
                     format!("{}: {}{}", queued.pod.uid, outcome.message, victims.collect::<String>())
                 }
@@ -256,4 +259,19 @@ async fn room_is_made_for_a_whole_group() {
         played.later(20);
         assert_eq!(played.decide(false).last().map(String::as_str), Some("group: Scheduled "));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn room_that_was_kept_for_a_group_in_vain_is_for_others() {
+    let mut played = Played::new(&[("a", "1")]);
+    let mut guest = pod("1", "g", json!({ "priority": 10 }));
+    Arc::make_mut(&mut guest).status.get_or_insert_default().nominated_node_name = Some("a".into());
+    played.placer.pod_changed(&Delta::Added(guest));
+    played.add(&["2"], "g", &json!({ "priority": 10 }));
+    played.add(&["x"], "", &json!({}));
+    assert!(played.decide(false)[0].starts_with("x: 0/1 nodes are available"));
+    played.later(2);
+    played.placer.group_changed(&Delta::Added(group("g", 2)));
+    let told = played.decide(false);
+    assert!(told.contains(&"x: a".to_owned()), "{told:?}");
 }

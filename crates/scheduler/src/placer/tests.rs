@@ -159,7 +159,8 @@ fn a_victim_that_waits_in_permit_goes_back_to_the_queue() {
     placer.pod_changed(&Delta::Added(pod("victim", "4", None, json!({}))));
     assert!(next(&mut placer).is_none() && placer.cluster.is_placed("victim"));
     assert!(is_refused(&mut placer, pod("new", "1", None, json!({}))));
-    assert!(placer.call_off("victim"));
+    assert!(placer.call_off("victim", "a"));
+    assert!(placer.call_off("victim", "a"), "a second pod that has chosen it does not delete it");
     assert!(placer.waiting.is_empty() && !placer.cluster.is_placed("victim"));
     // Both are tried again without another event.
     let pending = placer.queue.pending();
@@ -172,11 +173,13 @@ fn a_victim_is_called_off_only_while_it_waits_for_its_volumes() {
     placer.pod_changed(&Delta::Added(pod("victim", "4", None, json!({}))));
     let (queued, _) = next(&mut placer).unwrap();
     // Its binding may be on the way.
-    assert!(!placer.call_off("victim"));
-    placer.preparing.insert("victim".into());
-    assert!(placer.call_off("victim"));
+    assert!(!placer.call_off("victim", "a"));
+    assert!(placer.call_off("victim", "b"), "it has moved on from where it was in the way");
+    placer.preparing.insert("victim".into(), false);
+    assert!(placer.call_off("victim", "a") && placer.call_off("victim", "a"), "for two pods");
     // The task that waits for the volumes sees that, and it is the one to give the node up.
-    assert!(placer.preparing.is_empty() && placer.cluster.is_placed("victim"));
+    assert!(placer.preparing["victim"] && placer.cluster.is_placed("victim"));
     placer.undo(&queued, "a", true);
+    assert!(placer.preparing.is_empty() && placer.call_off("victim", "a"));
     assert!(!placer.cluster.is_placed("victim") && is_placed(&mut placer));
 }

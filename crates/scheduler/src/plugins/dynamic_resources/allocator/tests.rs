@@ -192,3 +192,18 @@ fn a_selector_fails_only_where_it_is_needed() {
     let devices = json!([{"name": "a"}, {"name": "b", "attributes": {"fast": {"bool": true}}}, {"name": "c"}]);
     assert_eq!(in_turn(devices, json!([]), &[json!({}), json!({"selectors": selectors})]), ["a", "b"]);
 }
+
+#[test]
+fn counting_refuses_nothing_that_fits() {
+    let one = |name: &str| json!({"requests": [exactly(name, "ExactCount", Some(1), "")]});
+    assert_eq!(together(&[one("r"), one("r"), one("r")]), Ok(Some(vec!["a".into(), "b".into(), "c".into()])));
+    assert_eq!(together(&[one("r"), one("r"), one("r"), one("r")]), Ok(None));
+    // Who only looks at devices takes none from the count.
+    let mut looks = one("r");
+    looks["requests"][0]["exactly"]["adminAccess"] = json!(true);
+    assert!(matches!(together(&[one("r"), one("r"), one("r"), looks]), Ok(Some(_))));
+    // Of alternatives the smallest counts.
+    let alternative = |name: &str, count: i64| json!({"name": name, "deviceClassName": "gpu", "count": count});
+    let either = json!({"requests": [{"name": "r", "firstAvailable": [alternative("three", 3), alternative("two", 2)]}]});
+    assert_eq!(together(&[either, one("r")]), Ok(Some(vec!["a b".into(), "c".into()])));
+}
