@@ -128,7 +128,10 @@ impl<'a> View<'a> {
 
     fn create(&self, index: usize, ordinal: i32, plan: &mut Plan) {
         let set = &self.snapshot.set;
-        let revision = if index < self.partition { &self.snapshot.current } else { &self.snapshot.update };
+        // Without parameters there is no partition: as many pods as the status has at the current revision are taken to be the first ones.
+        let counted = set.status.as_ref().and_then(|status| usize::try_from(status.current_replicas?).ok());
+        let kept = counted.filter(|_| is_rolling(set) && rolling(set).is_none()).unwrap_or(self.partition);
+        let revision = if index < kept { &self.snapshot.current } else { &self.snapshot.update };
         let pod = pod::new_pod(set, revision, ordinal);
         let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
         let known = self.claims_of(ordinal).filter_map(|(_, claim)| claim).collect::<Vec<_>>();

@@ -204,6 +204,9 @@ fn a_rolling_update_needs_no_parameters() {
     let mut world = World::new(3, json!({"updateStrategy": {"type": "RollingUpdate"}}));
     world.settle(0);
     assert_eq!(world.image("two").settle(2), "-web-2 +web-2 -web-1 +web-1 -web-0 +web-0");
+    assert_eq!(world.image("broken").settle(2), "-web-2 +web-2");
+    world.pods.remove("web-0");
+    assert_eq!((world.settle(0), world.images()), ("+web-0".into(), "two two broken".into()), "the update has not reached it");
 }
 
 #[test]
