@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::common::{pods, taints};
+use crate::common::{nodes, pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
 use crate::tainteviction::{BY_NODE, by_node};
@@ -65,9 +65,7 @@ impl Memory {
         if node.is_some_and(|node| taints::of(node).iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service")) {
             return true;
         }
-        let conditions = node.and_then(|node| node.status.as_ref()?.conditions.as_deref()).unwrap_or_default();
-        let is_ready = conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        !is_ready && self.mounted.get(id).is_some_and(|&since| now >= since + UNMOUNT)
+        !node.is_some_and(nodes::is_ready) && self.mounted.get(id).is_some_and(|&since| now >= since + UNMOUNT)
     }
 
     /// Starts and ends the times of a node's attachments; returns when the next one is over.

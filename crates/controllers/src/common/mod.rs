@@ -1,9 +1,11 @@
-//! What several controllers share about pods, owners and templates. Pure, except for `batch`, `children`, `history` and `status`.
+//! What several controllers share about pods, owners and templates. Pure, except for `batch`, `children`, `doomed`, `history` and `status`.
 
 pub mod batch;
 pub mod children;
 pub mod discovery;
+pub mod doomed;
 pub mod history;
+pub mod nodes;
 pub mod owners;
 pub mod placement;
 pub mod pods;

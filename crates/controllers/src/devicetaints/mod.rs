@@ -12,12 +12,12 @@ use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSl
 use api::resource::v1beta2::DeviceTaintRule;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
-use jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use self::plan::{NO_EXECUTE, Tainted};
+use crate::common::doomed::Doomed;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -37,8 +37,8 @@ pub struct DeviceTaintEviction {
     rules: Option<Informer<DeviceTaintRule>>,
     /// How many pods went because of a rule, by its name.
     evicted: Mutex<HashMap<String, usize>>,
-    /// Claims whose tolerations are running out, and since when that is known.
-    doomed: Mutex<HashMap<ObjectKey, Timestamp>>,
+    /// Claims whose tolerations are running out.
+    doomed: Doomed,
     client: Client,
     recorder: Recorder,
 }
@@ -66,7 +66,7 @@ impl DeviceTaintEviction {
             slices: context.informer(),
             rules: with_rules.then(|| context.informer()),
             evicted: Mutex::default(),
-            doomed: Mutex::default(),
+            doomed: Doomed::default(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
         }
@@ -88,11 +88,11 @@ impl DeviceTaintEviction {
 
     async fn evict(&self, key: &ObjectKey) -> Result<Next> {
         let now = base::clock::now();
-        let noticed = self.doomed.lock().remove(key).unwrap_or(now);
+        let mut sight = self.doomed.look(key, now);
         let Some(claim) = self.claims.get_key(key) else { return Ok(Next::Done) };
         let (slices, rules) = (self.slices.list(), self.rules());
-        let Some(left) = (Tainted { slices: &slices, rules: &rules, noticed }).left(&claim, now) else { return Ok(Next::Done) };
-        self.doomed.lock().insert(key.clone(), noticed);
+        let Some(left) = (Tainted { slices: &slices, rules: &rules }).left(&claim, &mut sight, now) else { return Ok(Next::Done) };
+        self.doomed.keep(key, sight);
         if !left.is_zero() {
             return Ok(Next::After(left));
         }
@@ -103,7 +103,7 @@ impl DeviceTaintEviction {
                 *self.evicted.lock().entry(name).or_default() += 1;
             }
         }
-        self.doomed.lock().remove(key);
+        self.doomed.forget(key);
         Ok(Next::Done)
     }
 

@@ -10,6 +10,8 @@ use api::resource::v1beta2::DeviceTaintRule;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
+use crate::common::doomed::Sight;
+
 pub const NO_EXECUTE: &str = "NoExecute";
 pub const IN_PROGRESS: &str = "EvictionInProgress";
 
@@ -32,19 +34,17 @@ pub fn selected(rule: &DeviceTaintRule, slices: &[Arc<ResourceSlice>]) -> usize 
 pub struct Tainted<'a> {
     pub slices: &'a [Arc<ResourceSlice>],
     pub rules: &'a [Arc<DeviceTaintRule>],
-    /// When the taints came that were stored without a time.
-    pub noticed: Timestamp,
 }
 
 impl Tainted<'_> {
     /// How long the claim's users may stay; `None` for good. The shortest toleration counts, from when its taint was added.
-    pub fn left(&self, claim: &ResourceClaim, now: Timestamp) -> Option<Duration> {
-        let ends = results(claim).iter().filter_map(|result| self.end(result)).min()?;
+    pub fn left(&self, claim: &ResourceClaim, sight: &mut Sight, now: Timestamp) -> Option<Duration> {
+        let ends = results(claim).iter().filter_map(|result| self.end(result, sight)).min()?;
         Some(Duration::from_secs(u64::try_from(ends.saturating_sub(now.as_second())).unwrap_or(0)))
     }
 
     /// In seconds since 1970.
-    fn end(&self, result: &DeviceRequestAllocationResult) -> Option<i64> {
+    fn end(&self, result: &DeviceRequestAllocationResult, sight: &mut Sight) -> Option<i64> {
         let pool = self.slices.iter().filter(|slice| slice.spec.driver == result.driver && slice.spec.pool.name == result.pool);
         let devices = pool.flat_map(|slice| slice.spec.devices.iter().flatten()).filter(|device| device.name == result.device);
         let all = devices.flat_map(|device| taints(&result.driver, &result.pool, device, self.rules));
@@ -54,7 +54,7 @@ impl Tainted<'_> {
                 [] => 0,
                 some => some.iter().filter_map(|toleration| toleration.toleration_seconds).min()?,
             };
-            let added = taint.time_added.as_ref().map_or(self.noticed, |time| time.0).as_second();
+            let added = sight.since(&taint.key, &taint.value, taint.time_added.as_ref()).as_second();
             Some(added.saturating_add(seconds.max(0)))
         });
         ends.min()
@@ -111,6 +111,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::common::doomed::Doomed;
 
     fn rule(effect: &str) -> DeviceTaintRule {
         serde_json::from_value(json!({"spec": {"deviceSelector": {"device": "b"}, "taint": {"key": "hot", "effect": effect}}})).unwrap()
@@ -126,9 +127,12 @@ mod tests {
             let result = json!({"request": "r", "driver": "d", "pool": "p", "device": device, "tolerations": tolerations});
             let claim = json!({"spec": {}, "status": {"allocation": {"devices": {"results": [result]}}}});
             let slices = [Arc::new(serde_json::from_value::<ResourceSlice>(slice).unwrap())];
-            let tainted =
-                Tainted { slices: &slices, rules: &[Arc::new(rule(NO_EXECUTE))], noticed: "2026-01-01T00:00:20Z".parse().unwrap() };
-            let left = tainted.left(&serde_json::from_value(claim).unwrap(), now);
+            let tainted = Tainted { slices: &slices, rules: &[Arc::new(rule(NO_EXECUTE))] };
+            let (claim, doomed, key) = (serde_json::from_value(claim).unwrap(), Doomed::default(), client::ObjectKey::new("n", "c"));
+            let mut first = doomed.look(&key, "2026-01-01T00:00:20Z".parse().unwrap());
+            tainted.left(&claim, &mut first, now);
+            doomed.keep(&key, first);
+            let left = tainted.left(&claim, &mut doomed.look(&key, now), now);
             assert_eq!(left, wanted.map(Duration::from_secs), "{device} {effect} {tolerations}");
         };
         check("a", "NoSchedule", json!([]), None);

@@ -8,6 +8,7 @@ use api::core::v1::{Node, Service};
 use api::discovery::v1::{Endpoint, EndpointHints, ForZone};
 
 use super::plan::ZONE;
+use crate::common::nodes;
 
 /// An endpoint may get so much more than its even share.
 const OVERLOAD: f64 = 1.2;
@@ -26,10 +27,9 @@ pub fn is_asked_for(service: &Service) -> bool {
 /// Zone and processors of a node that counts.
 pub fn share(node: &Node) -> Option<(&str, i64)> {
     let (label, status) = (|name: &str| node.metadata.labels.as_ref()?.get(name), node.status.as_ref()?);
-    let is_ready = status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let cpu = status.allocatable.as_ref().and_then(|amounts| api::quantity::parse(&amounts.get("cpu")?.0).ok());
     let share = (label(ZONE).map_or("", String::as_str), cpu.map_or(0, |cpu| cpu.milli_value()));
-    (is_ready && LEFT_OUT.iter().all(|name| label(name).is_none())).then_some(share)
+    (nodes::is_ready(node) && LEFT_OUT.iter().all(|name| label(name).is_none())).then_some(share)
 }
 
 pub fn sizes(nodes: &[Arc<Node>]) -> Sizes {

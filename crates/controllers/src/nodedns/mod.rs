@@ -8,6 +8,7 @@ use codec::Codec;
 use kube::api::PostParams;
 use serde_json::json;
 
+use crate::common::nodes;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
 
@@ -36,7 +37,7 @@ fn slices(node: &Node) -> Vec<EndpointSlice> {
     let is_v6 = |address: &String| address.contains(':');
     let first = |v6: bool| internal.clone().find(|address| is_v6(address) == v6);
     // A node that is not Ready for another reason still answers.
-    let silent = status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "Unknown");
+    let silent = nodes::ready(node).is_some_and(|ready| ready.status == "Unknown");
     let name = node.name_any();
     let slice = |address: &String| {
         let (family, end) = if is_v6(address) { ("IPv6", "-ipv6") } else { ("IPv4", "") };

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 pub use self::plan::Rates;
 use self::plan::{Emptying, ZoneState};
+use crate::common::nodes;
 use crate::common::pods;
 use crate::common::taints::{NOT_READY, UNREACHABLE};
 use crate::context::Context;
@@ -119,7 +120,7 @@ impl NodeLifecycle {
             uid: node.metadata.uid.clone(),
             renewed: lease.and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)),
             // Only the kubelet's own reports count: this controller writes Unknown itself without touching the heartbeat time.
-            reported: plan::ready(node).and_then(|ready| ready.last_heartbeat_time.clone()),
+            reported: nodes::ready(node).and_then(|ready| ready.last_heartbeat_time.clone()),
         }
     }
 
@@ -155,7 +156,7 @@ impl NodeLifecycle {
         let mut counts: HashMap<String, (usize, usize)> = HashMap::new();
         for node in nodes.iter().filter(|node| counts_for_disruptions(node)) {
             let (ready, not_ready) = counts.entry(zone(node)).or_default();
-            *(if plan::is_ready(node) { ready } else { not_ready }) += 1;
+            *(if nodes::is_ready(node) { ready } else { not_ready }) += 1;
         }
         let rates = &self.settings.rates;
         let states: HashMap<&String, (ZoneState, usize)> = counts
@@ -175,7 +176,7 @@ impl NodeLifecycle {
 
     /// Whether a node that is not ready may be emptied now.
     fn emptying(&self, node: &Node) -> Emptying {
-        if self.nodes.list().iter().filter(|node| counts_for_disruptions(node)).all(|node| !plan::is_ready(node)) {
+        if self.nodes.list().iter().filter(|node| counts_for_disruptions(node)).all(|node| !nodes::is_ready(node)) {
             return Emptying::Never;
         }
         let now = base::clock::monotonic();

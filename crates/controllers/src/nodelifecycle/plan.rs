@@ -5,18 +5,11 @@ use api::core::v1::{Node, NodeCondition, Taint};
 use api::meta::v1::Time;
 use jiff::Timestamp;
 
+use crate::common::nodes::{conditions, is_ready, ready};
 use crate::common::taints::{NO_EXECUTE, NO_SCHEDULE, NOT_READY, UNREACHABLE, UNSCHEDULABLE};
 
 /// Conditions that become Unknown with the node.
 const HEALTH: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
-
-pub fn ready(node: &Node) -> Option<&NodeCondition> {
-    conditions(node).iter().find(|condition| condition.type_ == "Ready")
-}
-
-pub fn is_ready(node: &Node) -> bool {
-    ready(node).is_some_and(|ready| ready.status == "True")
-}
 
 /// What a change of a node is worth telling: the reason of an event, and its text after the node's name. That a node is there which is older than the
 /// controller (`since`) is no news: a restart would write an event for each.
@@ -29,10 +22,6 @@ pub fn news(old: Option<&Node>, new: Option<&Node>, since: Timestamp) -> Option<
         (Some(old), Some(new)) if is_ready(old) && !is_ready(new) => Some(("NodeNotReady", "status is now: NodeNotReady".into())),
         _ => None,
     }
-}
-
-fn conditions(node: &Node) -> &[NodeCondition] {
-    node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
 
 /// The conditions of a node that stopped posting. `None` when they are Unknown already.

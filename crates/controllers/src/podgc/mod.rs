@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::common::pods;
+use crate::common::{nodes, pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
 
@@ -68,9 +68,7 @@ fn orphaned(pod: &KnownPod) -> Value {
 }
 
 fn is_out_of_service(node: &Node) -> bool {
-    let ready = node.status.as_ref().and_then(|status| status.conditions.as_ref()?.iter().find(|condition| condition.type_ == "Ready"));
-    let tainted = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
-    tainted && ready.is_none_or(|ready| ready.status != "True")
+    taints::of(node).iter().any(|taint| taint.key == OUT_OF_SERVICE) && !nodes::is_ready(node)
 }
 
 impl PodGc {

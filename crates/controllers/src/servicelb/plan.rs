@@ -9,6 +9,8 @@ use api::core::v1::{Node, Service, ServiceSpec};
 use base::Order;
 use client::{ObjectKey, key_of};
 
+use crate::common::nodes::is_ready;
+
 /// More than a client would try.
 const MOST: usize = 8;
 /// Source: k8s.io/cloud-provider, service/controller.go (`shouldSyncUpdatedNode` and its predicates).
@@ -105,11 +107,6 @@ fn prefer(nodes: &mut Vec<&Node>, is_better: impl Fn(&Node) -> bool) {
 
 fn is_excluded(node: &Node) -> bool {
     node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDED))
-}
-
-fn is_ready(node: &Node) -> bool {
-    let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.filter(|condition| condition.type_ == "Ready").any(|ready| ready.status == "True")
 }
 
 /// The address that packets to the node carry; an ExternalIP is often translated before they arrive.

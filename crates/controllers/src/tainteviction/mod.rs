@@ -1,6 +1,5 @@
 //! Deletes pods from nodes with NoExecute taints when their tolerations end (pkg/controller/tainteviction).
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use api::core::v1::{Node, Taint, Toleration};
@@ -9,9 +8,9 @@ use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
-use parking_lot::Mutex;
 use serde_json::json;
 
+use crate::common::doomed::{Doomed, Sight};
 use crate::common::{pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -24,8 +23,8 @@ pub struct TaintEviction {
     nodes: Informer<Node>,
     client: Client,
     recorder: Recorder,
-    /// Pods whose tolerations are running out, with the taints of their nodes.
-    doomed: Mutex<HashMap<ObjectKey, Vec<Taint>>>,
+    /// Pods whose tolerations are running out.
+    doomed: Doomed,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,11 +52,11 @@ fn plan(taints: &[Taint], tolerations: &[Toleration], arrived: Timestamp, now: T
     }
 }
 
-/// A taint that does not tell when it came, as those of `kubectl taint`, came when it was first seen: `before` is what this gave the last time.
-fn dated(node: &Node, before: &[Taint], now: Timestamp) -> Vec<Taint> {
+/// The node's taints that drive pods away, each with a time.
+fn dated(node: &Node, sight: &mut Sight) -> Vec<Taint> {
     let one = |taint: &Taint| {
-        let seen = || before.iter().find(|known| known.key == taint.key && known.value == taint.value)?.time_added.clone();
-        Taint { time_added: taint.time_added.clone().or_else(seen).or(Some(Time(now))), ..taint.clone() }
+        let since = sight.since(&taint.key, &taint.value, taint.time_added.as_ref());
+        Taint { time_added: Some(Time(since)), ..taint.clone() }
     };
     taints::no_execute(node).map(one).collect()
 }
@@ -84,7 +83,7 @@ impl TaintEviction {
             nodes: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            doomed: Mutex::default(),
+            doomed: Doomed::default(),
         }
     }
 
@@ -151,16 +150,18 @@ impl Controller for TaintEviction {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
-        let (noticed, now) = (self.doomed.lock().remove(key), base::clock::now());
+        let now = base::clock::now();
+        let mut sight = self.doomed.look(key, now);
         let Some(pod) = self.pods.get_key(key).filter(|pod| !pods::is_terminating(pod)) else { return Ok(Next::Done) };
         let Some(node) = pod.node_name().and_then(|name| self.nodes.get(None, name)) else { return Ok(Next::Done) };
-        let taints = dated(&node, noticed.as_deref().unwrap_or_default(), now);
+        let taints = dated(&node, &mut sight);
         let plan = plan(&taints, taints::tolerations(&pod), arrival(&pod), now);
+        let was_doomed = sight.was_doomed();
         if plan != Plan::Stay {
-            self.doomed.lock().insert(key.clone(), taints);
+            self.doomed.keep(key, sight);
         }
         match plan {
-            Plan::Stay if noticed.is_some() => {
+            Plan::Stay if was_doomed => {
                 self.tell(&pod, format!("Cancelling deletion of Pod {key}"));
                 Ok(Next::Done)
             }
@@ -168,7 +169,7 @@ impl Controller for TaintEviction {
             Plan::EvictAfter(delay) => Ok(Next::After(delay)),
             Plan::Evict => {
                 self.evict(key, &pod).await?;
-                self.doomed.lock().remove(key);
+                self.doomed.forget(key);
                 Ok(Next::Done)
             }
         }
@@ -224,9 +225,16 @@ mod tests {
         assert_eq!(plan(&[taint("a", 9000)], &minute, ago(10), now), after(50), "a new pod on a node with an old taint");
         let both = [tolerate("a", Some(3600)), tolerate("b", Some(60))];
         let node = |taints: &[&Taint]| serde_json::from_value::<Node>(json!({"spec": {"taints": taints}})).expect("a node");
-        let first = dated(&node(&[&undated]), &[], ago(600));
-        assert_eq!(of(&dated(&node(&[&undated]), &first, now), &both), after(3000));
+        let (doomed, key) = (Doomed::default(), ObjectKey::new("n", "p"));
+        let seen = |taints: &[&Taint], at: Timestamp| {
+            let mut sight = doomed.look(&key, at);
+            let taints = dated(&node(taints), &mut sight);
+            doomed.keep(&key, sight);
+            taints
+        };
+        seen(&[&undated], ago(600));
+        assert_eq!(of(&seen(&[&undated], now), &both), after(3000));
         let second = Taint { key: "b".into(), ..undated.clone() };
-        assert_eq!(of(&dated(&node(&[&undated, &second]), &first, now), &both), after(60), "each taint has its own time");
+        assert_eq!(of(&seen(&[&undated, &second], now), &both), after(60), "each taint has its own time");
     }
 }
