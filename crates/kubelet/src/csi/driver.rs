@@ -41,6 +41,8 @@ pub struct Driver {
     pub expands: bool,
     pub gives_group: bool,
     pub knows_single_writers: bool,
+    /// Where it tells how full volumes are, if it can.
+    pub usage: Option<Channel>,
 }
 
 impl Driver {
@@ -49,7 +51,7 @@ impl Driver {
         // Nothing is connected before the first call.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let client = runtime.block_on(async { NodeClient::new(channel(PathBuf::from("/nowhere"))) });
-        Self { client, stages: false, expands: false, gives_group: false, knows_single_writers }
+        Self { client, stages: false, expands: false, gives_group: false, knows_single_writers, usage: None }
     }
 }
 
@@ -70,7 +72,8 @@ pub async fn register(context: &Context, name: &str, versions: &[String], socket
     if !versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
         return Err(format!("CSI driver {name}: none of its versions {versions:?} is supported, which 1.x is"));
     }
-    let mut client = NodeClient::new(channel(socket));
+    let channel = channel(socket);
+    let mut client = NodeClient::new(channel.clone());
     let info = call(client.node_get_info(NodeGetInfoRequest {})).await?;
     let capabilities = call(client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?.capabilities;
     let has = |wanted: Capability| capabilities.iter().any(|one| matches!(&one.r#type, Some(Type::Rpc(rpc)) if rpc.r#type() == wanted));
@@ -80,6 +83,7 @@ pub async fn register(context: &Context, name: &str, versions: &[String], socket
         expands: has(Capability::ExpandVolume),
         gives_group: has(Capability::VolumeMountGroup),
         knows_single_writers: has(Capability::SingleNodeMultiWriter),
+        usage: has(Capability::GetVolumeStats).then_some(channel),
     };
     tell_node(context, name, Some(&info)).await?;
     change_csi_node(context, |spec| with_driver(spec, name, Some(&info))).await?;

@@ -6,6 +6,7 @@ mod mount;
 pub mod record;
 pub mod source;
 mod unmount;
+pub mod usage;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
@@ -19,6 +20,7 @@ use tokio::sync::{Notify, watch};
 
 use driver::Driver;
 pub use mount::{Published, mount};
+use record::Record;
 pub use source::Source;
 pub use unmount::tear_down;
 
@@ -32,6 +34,8 @@ pub struct Csi {
     /// Volumes that a controller attached, or shall, by their names in the node's status.
     in_use: Mutex<BTreeSet<String>>,
     staged: Mutex<HashSet<String>>,
+    /// What pods have of drivers: the pod's uid, its name for the volume, the volume.
+    published: Mutex<Vec<(String, String, Record)>>,
     /// Calls about one volume come one after the other.
     turns: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
     node_changed: watch::Sender<()>,
@@ -48,6 +52,7 @@ impl Csi {
             objects,
             in_use: Mutex::new(in_use.collect()),
             staged: Mutex::default(),
+            published: Mutex::default(),
             turns: Mutex::default(),
             node_changed: watch::Sender::new(()),
             news: Notify::new(),
@@ -64,6 +69,11 @@ impl Csi {
     /// For `node.status.volumesInUse`: what must not be detached.
     pub fn in_use(&self) -> Vec<String> {
         self.in_use.lock().iter().cloned().collect()
+    }
+
+    /// The volume that a pod has under this name, if a driver brought it.
+    pub fn published(&self, pod_uid: &str, volume: &str) -> Option<Record> {
+        self.published.lock().iter().find(|(pod, name, _)| pod == pod_uid && name == volume).map(|(.., record)| record.clone())
     }
 
     fn driver(&self, name: &str) -> Result<Driver, String> {

@@ -47,7 +47,16 @@ struct Mount<'a> {
 }
 
 /// Brings the volume into the pod's folder, or finds it there.
-pub async fn mount(context: &Context, pod: &Pod, mut source: Source) -> Result<Published, String> {
+pub async fn mount(context: &Context, pod: &Pod, volume: &str, source: Source) -> Result<Published, String> {
+    let record = source.record.clone();
+    let published = bring(context, pod, source).await?;
+    if context.csi.published(uid(pod), volume).is_none() {
+        context.csi.published.lock().push((uid(pod).to_owned(), volume.to_owned(), record));
+    }
+    Ok(published)
+}
+
+async fn bring(context: &Context, pod: &Pod, mut source: Source) -> Result<Published, String> {
     context.csi.objects.synced().await;
     let rules = context.csi.objects.get(None, &source.record.driver).map(|driver| driver.spec.clone());
     source.check_mode(rules.as_ref())?;

@@ -12,6 +12,7 @@ use crate::context::Context;
 
 /// Takes all drivers' volumes from a pod, of which nothing runs any more.
 pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
+    context.csi.published.lock().retain(|(pod, ..)| pod != pod_uid);
     let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
     for record in beside(move || record::of_pod(&root, &uid)).await {
         let failed = |cause| format!("UnmountVolume.TearDown failed for volume {:?} : {cause}", record.name);

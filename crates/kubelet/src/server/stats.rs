@@ -173,7 +173,8 @@ impl Stats {
     /// How full the claims of all pods are. For a thread that may block.
     pub fn claimed(&self) -> Vec<VolumeUse> {
         let all = self.workers.all();
-        let volumes = all.iter().flat_map(|shared| volumes::of_pod(&shared.pod(), &shared.runtime())).collect();
+        let question = |pod: &str, volume: &str| crate::csi::usage::question(&self.context, pod, volume);
+        let volumes = all.iter().flat_map(|shared| volumes::of_pod(&shared.pod(), &shared.runtime(), &question)).collect();
         self.gauges.measure(volumes, Disk::of)
     }
 

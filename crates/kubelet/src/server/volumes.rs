@@ -8,14 +8,18 @@ use std::time::Duration;
 use api::core::v1::{Pod, Volume};
 use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::metrics::{Family, labels};
+use crate::csi::usage::Question;
 use crate::disks::Disk;
 use crate::pod::{init_containers, name, namespace, regular_containers, uid};
 use crate::runtime::RuntimePod;
 
 /// How long a request waits for measurements, all of them together.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// A driver is not asked more often, as by upstream's kubelet: some count files or call a cloud.
+const DRIVER_PERIOD: Duration = Duration::from_secs(60);
 
 pub struct VolumeUse {
     /// The uid.
@@ -25,16 +29,24 @@ pub struct VolumeUse {
     namespace: String,
     claim: String,
     folder: String,
+    /// Its driver knows better than its file system.
+    question: Option<Question>,
     disk: Disk,
 }
 
+/// By a pod's uid and its name for a volume.
+type Drivers<'a> = &'a dyn Fn(&str, &str) -> Option<(String, Question)>;
+
 /// The volumes that a container of the pod has, not yet measured.
-pub fn of_pod(pod: &Pod, runtime: &RuntimePod) -> Vec<VolumeUse> {
+pub fn of_pod(pod: &Pod, runtime: &RuntimePod, drivers: Drivers<'_>) -> Vec<VolumeUse> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let found = volumes.filter_map(|volume| {
+        let claim = claim_of(pod, volume)?;
+        let (target, question) = drivers(uid(pod), &volume.name).unzip();
         Some(VolumeUse {
-            claim: claim_of(pod, volume)?,
-            folder: folder(pod, runtime, &volume.name)?.to_owned(),
+            claim,
+            folder: target.or_else(|| folder(pod, runtime, &volume.name).map(str::to_owned))?,
+            question,
             pod: uid(pod).to_owned(),
             name: volume.name.clone(),
             namespace: namespace(pod).to_owned(),
@@ -49,6 +61,10 @@ struct Gauge {
     folder: String,
     /// What the last measurement that ended has found.
     disk: Option<Disk>,
+    /// Or why it has found nothing.
+    fault: Option<String>,
+    /// The next one is not begun before.
+    rests_until: Option<Instant>,
     is_busy: bool,
     /// One request has waited for it in vain: others need not.
     is_late: bool,
@@ -73,10 +89,13 @@ impl Gauges {
                 all.push(Gauge { folder: volume.folder.clone(), ..Gauge::default() });
             }
         }
-        for gauge in all.iter_mut().filter(|gauge| !gauge.is_busy) {
+        let now = base::clock::monotonic();
+        for gauge in all.iter_mut().filter(|gauge| !gauge.is_busy && gauge.rests_until.is_none_or(|until| until <= now)) {
             let (this, folder) = (self.clone(), gauge.folder.clone());
+            let question = volumes.iter().find(|volume| volume.folder == folder).and_then(|volume| volume.question.clone());
+            gauge.rests_until = question.as_ref().map(|_| now + DRIVER_PERIOD);
             // Not one of tokio's threads: the process would wait for it when it stops.
-            gauge.is_busy = std::thread::Builder::new().spawn(move || this.read(folder, look)).is_ok();
+            gauge.is_busy = std::thread::Builder::new().spawn(move || this.read(folder, question, look)).is_ok();
         }
         _ = self.ended.wait_while_for(&mut all, |all| all.iter().any(|gauge| gauge.is_busy && !gauge.is_late), PATIENCE);
         all.iter_mut().for_each(|gauge| gauge.is_late = gauge.is_busy);
@@ -88,10 +107,17 @@ impl Gauges {
         volumes
     }
 
-    fn read(&self, folder: String, look: Look) {
-        let disk = look(Path::new(&folder)).ok();
+    fn read(&self, folder: String, question: Option<Question>, look: Look) {
+        let found = match question {
+            Some(ask) => ask(),
+            None => look(Path::new(&folder)).map_err(|error| error.to_string()),
+        };
+        let (disk, fault) = (found.as_ref().ok().copied(), found.err());
         if let Some(gauge) = self.all.lock().iter_mut().find(|gauge| gauge.folder == folder) {
-            *gauge = Gauge { folder, disk, ..Gauge::default() };
+            if let Some(cause) = fault.as_ref().filter(|_| gauge.fault.is_none()) {
+                tracing::warn!(folder, cause, "a volume cannot be measured and is left out of the statistics");
+            }
+            *gauge = Gauge { folder, disk, fault, rests_until: gauge.rests_until, ..Gauge::default() };
         }
         self.ended.notify_all();
     }
@@ -167,7 +193,7 @@ mod tests {
         let metadata = Some(pb::ContainerMetadata { name: "a".into(), attempt: 0 });
         let mounts = ["/data", "/own", "/tmp"].map(mount).into();
         let record = ContainerRecord::from_status(pb::ContainerStatus { metadata, mounts, ..pb::ContainerStatus::default() });
-        let found = of_pod(&pod, &RuntimePod { containers: vec![record], ..RuntimePod::default() });
+        let found = of_pod(&pod, &RuntimePod { containers: vec![record], ..RuntimePod::default() }, &|_, _| None);
         let found = Arc::new(Gauges::default()).measure(found, Disk::of);
         assert_eq!(found.iter().map(|volume| volume.claim.as_str()).collect::<Vec<_>>(), ["c", "p-own"]);
         let mut text = String::new();
@@ -179,7 +205,15 @@ mod tests {
     }
 
     fn a_volume(claim: &str, disk: Disk) -> VolumeUse {
-        VolumeUse { pod: "u".into(), name: "v".into(), namespace: "n".into(), claim: claim.into(), folder: claim.into(), disk }
+        VolumeUse {
+            pod: "u".into(),
+            name: "v".into(),
+            namespace: "n".into(),
+            claim: claim.into(),
+            folder: claim.into(),
+            question: None,
+            disk,
+        }
     }
 
     #[test]
@@ -225,7 +259,29 @@ mod tests {
         let metadata = Some(pb::ContainerMetadata { name: "side".into(), attempt: 0 });
         let mounts = vec![pb::Mount { container_path: "/data".into(), host_path: "/host".into(), ..pb::Mount::default() }];
         let record = ContainerRecord::from_status(pb::ContainerStatus { metadata, mounts, ..pb::ContainerStatus::default() });
-        let found = of_pod(&pod, &RuntimePod { containers: vec![record], ..RuntimePod::default() });
+        let found = of_pod(&pod, &RuntimePod { containers: vec![record], ..RuntimePod::default() }, &|_, _| None);
         assert_eq!(found.iter().map(|volume| volume.folder.as_str()).collect::<Vec<_>>(), ["/host"]);
+    }
+
+    #[test]
+    fn a_driver_tells_of_its_volume_and_is_not_asked_at_each_request() {
+        static ASKED: AtomicUsize = AtomicUsize::new(0);
+        let pod: Pod =
+            serde_json::from_value(json!({"spec": {"volumes": [{"name": "device", "persistentVolumeClaim": {"claimName": "c"}}],
+            "containers": [{"name": "a", "volumeDevices": [{"name": "device", "devicePath": "/dev/x"}]}]}}))
+            .unwrap();
+        let question: Question = Arc::new(|| Ok(Disk { capacity: 7 + ASKED.fetch_add(1, Ordering::SeqCst) as u64, ..Disk::default() }));
+        let gauges = Arc::new(Gauges::default());
+        for _ in 0..2 {
+            let volumes = of_pod(&pod, &RuntimePod::default(), &|_, _| Some(("/target".into(), question.clone())));
+            assert_eq!(gauges.measure(volumes, Disk::of)[0].disk.capacity, 7);
+        }
+    }
+
+    #[test]
+    fn why_a_volume_is_left_out_is_known() {
+        let gauges = Arc::new(Gauges::default());
+        assert!(gauges.measure(vec![a_volume("c", Disk::default())], |_| Err(std::io::Error::other("stale"))).is_empty());
+        assert_eq!(gauges.all.lock()[0].fault.as_deref(), Some("stale"));
     }
 }

@@ -104,7 +104,7 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
     let jobs = futures::future::join_all(volumes.map(|volume| async move {
         let start = base::clock::monotonic();
         let job = match plan(context, pod, volume).await {
-            Ok(Job::Csi(source)) => csi::mount(context, pod, *source).await.map(Job::Published),
+            Ok(Job::Csi(source)) => csi::mount(context, pod, &volume.name, *source).await.map(Job::Published),
             job => job,
         };
         let timer = Timer { plugin: plugin(context, pod, volume), meters: context.cri.meters.clone(), took: start.elapsed() };
@@ -166,9 +166,7 @@ pub fn plugin(context: &Context, pod: &Pod, volume: &Volume) -> &'static str {
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
         Volume { image: Some(_), .. } => "kubernetes.io/image",
         _ if volume.nfs.is_some() || is_claimed && is_export() => nfs::PLUGIN,
-        _ if is_claimed && !paths::volume(&context.settings.root_dir, uid(pod), csi::PLUGIN, &volume.name).exists() => {
-            "kubernetes.io/local-volume"
-        }
+        _ if is_claimed && context.csi.published(uid(pod), &volume.name).is_none() => "kubernetes.io/local-volume",
         _ => csi::PLUGIN,
     }
 }
