@@ -160,13 +160,18 @@ fn to_remove(
     out
 }
 
-async fn look(context: &Context, wanted: u64) -> Result<Vec<(String, u64)>, crate::runtime::CriError> {
-    let (list, containers) = tokio::try_join!(context.cri.list_images(), context.cri.list_containers(None))?;
+/// The names of the images that containers run or mount.
+fn used_by(containers: Vec<pb::Container>) -> HashSet<String> {
     let names = containers.into_iter().flat_map(|container| {
         let mounted = container.annotations.into_iter().filter(|(name, _)| name.starts_with(crate::runtime::labels::MOUNTED_IMAGE));
         mounted.map(|(_, id)| id).chain([container.image_ref, container.image_id, container.image.unwrap_or_default().image])
     });
-    let mut used: HashSet<String> = names.filter(|name| !name.is_empty()).collect();
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+async fn look(context: &Context, wanted: u64) -> Result<Vec<(String, u64)>, crate::runtime::CriError> {
+    let (list, containers) = tokio::try_join!(context.cri.list_images(), context.cri.list_containers(None))?;
+    let mut used = used_by(containers);
     // The pause image is in no container; runtimes that do not pin it would lose it.
     used.extend(list.iter().flat_map(|image| &image.repo_tags).filter(|tag| tag.contains("pause")).cloned());
     let now = base::clock::monotonic();
@@ -237,5 +242,13 @@ mod tests {
         let (containers, sandboxes) = superfluous(&pod);
         assert_eq!(containers.iter().map(|record| record.id.as_str()).collect::<Vec<_>>(), ["a-2"]);
         assert_eq!(sandboxes, ["2"]);
+    }
+
+    #[test]
+    fn an_image_that_is_mounted_is_in_use() {
+        let annotations =
+            [(format!("{}data", crate::runtime::labels::MOUNTED_IMAGE), "mounted".into()), ("other".into(), "x".into())].into();
+        let container = pb::Container { image_ref: "run".into(), annotations, ..pb::Container::default() };
+        assert_eq!(used_by(vec![container]), HashSet::from(["run".to_owned(), "mounted".to_owned()]));
     }
 }

@@ -199,4 +199,11 @@ mod tests {
             assert_eq!([goes(most), goes(most + 1)], [false, true], "{policy:?}");
         }
     }
+
+    #[test]
+    fn the_limit_of_an_init_container_alone_is_not_the_pods() {
+        let spec = json!({"initContainers": [{"name": "i", "resources": {"limits": {RESOURCE: "1Ki"}}}], "containers": [{"name": "a"}]});
+        let usage = Usage { containers: HashMap::from([("a".to_owned(), 9000)]), ..Usage::default() };
+        assert!(exceeded(&serde_json::from_value(json!({"spec": spec})).unwrap(), &usage).is_none());
+    }
 }

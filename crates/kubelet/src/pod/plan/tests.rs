@@ -169,3 +169,13 @@ fn a_rule_restarts_all_containers_from_the_first() {
     assert_eq!(of(&[second("setup", State::Exited), main.clone(), watcher]).start, [Slot::Init(1)]);
     assert_eq!(of(&[second("watcher", State::Running), second("setup", State::Exited), main]).start, [Slot::Regular(0)]);
 }
+
+#[test]
+fn a_pod_that_restarts_gets_a_new_sandbox_for_containers_that_have_not_run() {
+    let mut pod = pod("Always", &[("i", false)], &["a"]);
+    pod.spec.as_mut().unwrap().containers[0].restart_policy = Some("Never".into());
+    let mut runtime = running(&[record("i", State::Exited, 0)]);
+    runtime.sandboxes[0].ready = false;
+    let plan = plan_of(&pod, &runtime, &Results::default());
+    assert_eq!((plan.kill_pod, plan.create_sandbox, plan.start), (true, Some(1), vec![Slot::Init(0)]));
+}
