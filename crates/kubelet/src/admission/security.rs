@@ -4,6 +4,7 @@
 use api::core::v1::{Node, Pod};
 
 use super::rejected;
+use crate::pod::security::apparmor_profile;
 use crate::pod::status::Verdict;
 use crate::pod::{init_containers, regular_containers, spec};
 
@@ -49,11 +50,8 @@ fn sysctls(pod: &Pod, allowed: &[String]) -> Result<(), Verdict> {
 }
 
 fn wants_apparmor(pod: &Pod) -> bool {
-    let of_pod = spec(pod).security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
-    init_containers(pod).iter().chain(regular_containers(pod)).any(|container| {
-        let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
-        own.or(of_pod).is_some_and(|profile| profile.type_ != "Unconfined")
-    })
+    let mut profiles = init_containers(pod).iter().chain(regular_containers(pod)).filter_map(|container| apparmor_profile(pod, container));
+    profiles.any(|profile| profile.type_ != "Unconfined")
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub struct Reporter {
     ready: tokio::sync::watch::Sender<bool>,
     sent: Option<(NodeStatus, Instant)>,
     registered: bool,
+    is_cordoned: bool,
     pod_cidr: String,
 }
 
@@ -42,7 +43,7 @@ impl Reporter {
     /// `ready` is set while the API shows the node as ready.
     pub fn new(context: Arc<Context>, ready: tokio::sync::watch::Sender<bool>) -> Self {
         let system_info = info::system_info(context.cri.version());
-        Self { context, system_info, ready, sent: None, registered: false, pod_cidr: String::new() }
+        Self { context, system_info, ready, sent: None, registered: false, is_cordoned: false, pod_cidr: String::new() }
     }
 
     pub async fn run(mut self) {
@@ -57,6 +58,10 @@ impl Reporter {
                 images_at = Some(base::clock::monotonic());
             }
             self.pass_pod_cidr_on().await;
+            let node = self.context.node.get(None, &self.context.settings.node_name);
+            if let Some(reason) = node.and_then(|node| status::cordon_news(&mut self.is_cordoned, &node)) {
+                self.tell(reason);
+            }
             let (status, ready) = self.current(&images).await;
             let shared = self.context.clone();
             if let Err(error) = super::heartbeat(&shared, self.report(status, ready)).await {
@@ -134,8 +139,13 @@ impl Reporter {
 
     async fn report(&mut self, status: NodeStatus, ready: bool) -> Result<(), kube::Error> {
         if !self.registered {
-            if self.context.settings.config.register_node {
-                self.register(&status).await?;
+            let (name, boot_id) = (&self.context.settings.node_name, &self.system_info.boot_id);
+            let known = match self.context.settings.config.register_node {
+                true => self.register(&status).await?,
+                false => Api::<Node>::all(self.context.client.clone()).get(name).await?,
+            };
+            if status::has_rebooted(&known, boot_id) {
+                self.context.node_event(EventType::Warning, "Rebooted", format!("Node {name} has been rebooted, boot id: {boot_id}"));
             }
             self.registered = true;
         }
@@ -190,26 +200,32 @@ impl Reporter {
             if before.and_then(|before| of(before, type_)) == now || (before.is_none() && type_ == "Ready" && !ready) {
                 continue;
             }
-            let reason = if now == Some(true) { yes } else { no };
-            let note = format!("Node {} status is now: {reason}", self.context.settings.node_name);
-            self.context.node_event(EventType::Normal, reason, note);
+            self.tell(if now == Some(true) { yes } else { no });
         }
         self.ready.send_if_modified(|shown| std::mem::replace(shown, ready) != ready);
     }
 
-    async fn register(&self, status: &NodeStatus) -> Result<(), kube::Error> {
+    fn tell(&self, reason: &str) {
+        self.context.node_event(EventType::Normal, reason, format!("Node {} status is now: {reason}", self.context.settings.node_name));
+    }
+
+    /// Gives the node as the API has it.
+    async fn register(&self, status: &NodeStatus) -> Result<Node, kube::Error> {
         let api: Api<Node> = Api::all(self.context.client.clone());
         let node = self.object(status);
         match api.create(&PostParams::default(), &node).await {
-            Ok(_) => tracing::info!(node = self.context.settings.node_name, "the node is registered"),
+            Ok(made) => {
+                tracing::info!(node = self.context.settings.node_name, "the node is registered");
+                Ok(made)
+            }
             Err(error) if has_reason(&error, "AlreadyExists") => {
                 let patch = json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
-                api.patch(&self.context.settings.node_name, &PatchParams::default(), &Patch::Strategic(&patch)).await?;
+                let known = api.patch(&self.context.settings.node_name, &PatchParams::default(), &Patch::Strategic(&patch)).await?;
                 tracing::info!(node = self.context.settings.node_name, "the node was registered before");
+                Ok(known)
             }
-            Err(error) => return Err(error),
+            Err(error) => Err(error),
         }
-        Ok(())
     }
 
     fn object(&self, status: &NodeStatus) -> Node {

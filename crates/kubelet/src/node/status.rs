@@ -1,6 +1,6 @@
 //! The node's conditions and images as values. Pure (pkg/kubelet/nodestatus/setters.go).
 
-use api::core::v1::{ContainerImage, NodeCondition};
+use api::core::v1::{ContainerImage, Node, NodeCondition};
 use base::Order;
 use k8s_cri::v1 as pb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -82,6 +82,22 @@ fn condition(old: &[NodeCondition], type_: &str, holds: bool, reason: &str, mess
     }
 }
 
+/// Whether the machine has been started anew since the API's node was written.
+pub fn has_rebooted(known: &Node, boot_id: &str) -> bool {
+    let before = known.status.as_ref().and_then(|status| status.node_info.as_ref());
+    before.is_some_and(|before| !before.boot_id.is_empty() && before.boot_id != boot_id)
+}
+
+/// The reason of an event, where the node was cordoned or uncordoned since the last look.
+pub fn cordon_news(was_cordoned: &mut bool, node: &Node) -> Option<&'static str> {
+    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    (std::mem::replace(was_cordoned, is_cordoned) != is_cordoned).then_some(if is_cordoned {
+        "NodeNotSchedulable"
+    } else {
+        "NodeSchedulable"
+    })
+}
+
 /// The largest images first, digests before tags; `most`: how many, where -1 is all (nodeStatusMaxImages).
 pub fn images(mut list: Vec<pb::Image>, most: i64) -> Vec<ContainerImage> {
     list.order_by(|a, b| b.size.cmp(&a.size).then_with(|| a.id.cmp(&b.id)));
@@ -122,5 +138,19 @@ mod tests {
         assert_eq!(ready(&second).last_transition_time, Some(at(1)));
         assert_eq!(ready(&second).last_heartbeat_time, Some(at(2)));
         assert_eq!((ready(&third).status.as_str(), ready(&third).last_transition_time), ("True", Some(at(3))));
+    }
+
+    #[test]
+    fn reboots_and_cordons_are_news_once() {
+        let node = |boot_id: &str, unschedulable: bool| {
+            let mut node = Node::default();
+            node.spec.get_or_insert_default().unschedulable = Some(unschedulable);
+            node.status.get_or_insert_default().node_info.get_or_insert_default().boot_id = boot_id.into();
+            node
+        };
+        assert_eq!(["", "now", "before"].map(|known| has_rebooted(&node(known, false), "now")), [false, false, true]);
+        let mut was_cordoned = false;
+        let news = [false, true, true, false].map(|is_cordoned| cordon_news(&mut was_cordoned, &node("", is_cordoned)));
+        assert_eq!(news, [None, Some("NodeNotSchedulable"), None, Some("NodeSchedulable")]);
     }
 }

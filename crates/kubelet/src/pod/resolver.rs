@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use k8s_cri::v1 as pb;
 
-/// Upstream's limit (pkg/apis/core/validation): at most so many name servers reach a pod.
-pub const MAX_NAMESERVERS: usize = 3;
+/// Upstream's limits of what reaches a pod (pkg/apis/core/validation).
+const MAX_NAMESERVERS: usize = 3;
+const MAX_SEARCHES: usize = 32;
+const MAX_SEARCH_LINE: usize = 2048;
 
 const FILE: &str = "/etc/resolv.conf";
 /// Where systemd-resolved writes the servers that it asks itself.
@@ -52,8 +54,27 @@ pub fn parse(text: &str) -> pb::DnsConfig {
             _ => {}
         }
     }
-    out.servers.truncate(MAX_NAMESERVERS);
     out
+}
+
+/// Cuts off what resolvers would not take, and says so.
+pub fn fit(config: &mut pb::DnsConfig) -> Vec<String> {
+    let mut notes = Vec::new();
+    if config.servers.len() > MAX_NAMESERVERS {
+        config.servers.truncate(MAX_NAMESERVERS);
+        let line = config.servers.join(" ");
+        notes.push(format!("Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: {line}"));
+    }
+    let wanted = config.searches.len();
+    config.searches.truncate(MAX_SEARCHES);
+    while config.searches.join(" ").len() > MAX_SEARCH_LINE {
+        config.searches.pop();
+    }
+    if config.searches.len() < wanted {
+        let line = config.searches.join(" ");
+        notes.push(format!("Search Line limits were exceeded, some search paths have been omitted, the applied search line is: {line}"));
+    }
+    notes
 }
 
 pub fn add_new(list: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
@@ -83,5 +104,18 @@ mod tests {
         check("nameserver 127.0.0.1\n", &file);
         check("", &file);
         assert_eq!(choose(&dir.path().join("none"), &behind), dir.path().join("none"));
+    }
+
+    #[test]
+    fn what_is_too_much_is_cut_off_and_told() {
+        let mut config = parse("nameserver a\nnameserver b\nnameserver c\nnameserver d\nsearch x y\n");
+        let note = "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: a b c";
+        assert_eq!(fit(&mut config), [note]);
+        assert!(fit(&mut config).is_empty());
+        for (length, left) in [(1, 32), (200, 10)] {
+            config.searches = vec!["x".repeat(length); 40];
+            assert!(fit(&mut config)[0].starts_with("Search Line limits were exceeded"));
+            assert_eq!(config.searches.len(), left);
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use api::core::v1::{Pod, PodDNSConfig};
 use k8s_cri::v1 as pb;
 
-use super::resolver::{MAX_NAMESERVERS, add_new};
+use super::resolver::add_new;
 use super::{name, namespace, resources, security, spec, uid};
 use crate::runtime::labels;
 
@@ -176,7 +176,6 @@ fn cluster_dns(namespace: &str, host: pb::DnsConfig, context: &SandboxContext<'_
 
 fn append(out: &mut pb::DnsConfig, own: &PodDNSConfig) {
     add_new(&mut out.servers, own.nameservers.iter().flatten().cloned());
-    out.servers.truncate(MAX_NAMESERVERS);
     add_new(&mut out.searches, own.searches.iter().flatten().cloned());
     for option in own.options.iter().flatten() {
         let Some(name) = &option.name else { continue };

@@ -8,6 +8,9 @@ use k8s_cri::v1 as pb;
 use super::{Slot, spec};
 use pb::security_profile::ProfileType;
 
+/// Before a container's name, the annotation that came before the field `appArmorProfile`.
+const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+
 /// /proc and /sys paths hidden from, or read-only in, a container without `procMount: Unmasked`.
 const MASKED: [&str; 12] = [
     "/proc/asound",
@@ -77,11 +80,26 @@ fn seccomp(profile: Option<&SeccompProfile>, profiles: &Profiles<'_>) -> pb::Sec
     }
 }
 
+/// The container's own, that of its annotation, or the pod's. No API server has copied the annotations of a static pod into its fields.
+pub fn apparmor_profile(pod: &Pod, container: &Container) -> Option<AppArmorProfile> {
+    let annotated = || {
+        let text = pod.metadata.annotations.as_ref()?.get(&[APPARMOR, &container.name].concat())?;
+        let (type_, local) = match text.as_str() {
+            "runtime/default" => ("RuntimeDefault", None),
+            "unconfined" => ("Unconfined", None),
+            other => ("Localhost", Some(other.strip_prefix("localhost/")?.to_owned())),
+        };
+        Some(AppArmorProfile { type_: type_.into(), localhost_profile: local })
+    };
+    let own = container.security_context.as_ref().and_then(|own| own.app_armor_profile.clone());
+    own.or_else(annotated).or_else(|| spec(pod).security_context.as_ref()?.app_armor_profile.clone())
+}
+
 /// `None` leaves it to the runtime, which applies its default where the host has AppArmor.
-fn apparmor(profile: Option<&AppArmorProfile>) -> Option<pb::SecurityProfile> {
-    let profile = profile?;
+fn apparmor(pod: &Pod, container: &Container) -> Option<pb::SecurityProfile> {
+    let profile = apparmor_profile(pod, container)?;
     let (kind, localhost_ref) = match profile.type_.as_str() {
-        "Localhost" => (ProfileType::Localhost, profile.localhost_profile.clone().unwrap_or_default()),
+        "Localhost" => (ProfileType::Localhost, profile.localhost_profile.unwrap_or_default()),
         "Unconfined" => (ProfileType::Unconfined, String::new()),
         _ => (ProfileType::RuntimeDefault, String::new()),
     };
@@ -186,7 +204,7 @@ pub fn container(
         masked_paths: paths(&MASKED),
         readonly_paths: paths(&READ_ONLY),
         seccomp: Some(seccomp(own.seccomp_profile.as_ref().or(pod_context.seccomp_profile.as_ref()), profiles)),
-        apparmor: apparmor(own.app_armor_profile.as_ref().or(pod_context.app_armor_profile.as_ref())),
+        apparmor: apparmor(pod, container),
         ..Default::default()
     }
 }
@@ -233,5 +251,20 @@ mod tests {
         );
         check(json!({"runAsNonRoot": true}), json!({"runAsUser": 0}), Some(5), "", Some("container's runAsUser breaks non-root policy"));
         check(json!({"runAsNonRoot": true}), json!({"runAsUser": 5}), Some(0), "", None);
+    }
+
+    #[test]
+    fn the_apparmor_annotation_stands_between_container_and_pod() {
+        let check = |annotation: &str, own: Value, wanted: (ProfileType, &str)| {
+            let mut pod = pod(json!({"appArmorProfile": {"type": "Localhost", "localhostProfile": "pod"}}), own);
+            pod.metadata.annotations = Some([(format!("{APPARMOR}c"), annotation.to_owned())].into());
+            let got = apparmor(&pod, &spec(&pod).containers[0]).unwrap();
+            assert_eq!((got.profile_type(), got.localhost_ref.as_str()), wanted, "{annotation}");
+        };
+        check("localhost/strict", json!({}), (ProfileType::Localhost, "strict"));
+        check("runtime/default", json!({}), (ProfileType::RuntimeDefault, ""));
+        check("unconfined", json!({}), (ProfileType::Unconfined, ""));
+        check("", json!({}), (ProfileType::Localhost, "pod"));
+        check("unconfined", json!({"appArmorProfile": {"type": "RuntimeDefault"}}), (ProfileType::RuntimeDefault, ""));
     }
 }

@@ -48,6 +48,9 @@ pub async fn sandbox(context: &Context, pod: &Pod, attempt: u32) -> Result<pb::P
         user_namespace: user_namespace(context, pod).await?,
     };
     let mut config = sandbox_config::make(pod, attempt, &sandbox_context)?;
+    for note in config.dns_config.as_mut().map(resolver::fit).unwrap_or_default() {
+        context.event(pod, None, EventType::Warning, "DNSConfigForming", note);
+    }
     owner::mark(&mut config.labels, &settings.root_dir);
     Ok(config)
 }

@@ -70,7 +70,7 @@ async fn follow(mut target: Target) -> Result<Answer, String> {
 
 fn redirected(target: &Target, location: &str) -> Option<Target> {
     let mut next = target.clone();
-    let uri: Uri = location.parse().ok()?;
+    let uri: Uri = absolute(target, location).parse().ok()?;
     if let Some(host) = uri.host() {
         if host.trim_matches(['[', ']']) != target.host {
             return None;
@@ -80,6 +80,29 @@ fn redirected(target: &Target, location: &str) -> Option<Target> {
     }
     next.path = uri.path_and_query().map(ToString::to_string)?;
     Some(next)
+}
+
+/// A location with a scheme, or from the root on: it may be given as seen from the page that was asked for (RFC 3986, 5.2).
+fn absolute(target: &Target, location: &str) -> String {
+    let (path, rest) = location.split_at(location.find(['?', '#']).unwrap_or(location.len()));
+    if path.starts_with("//") {
+        return [if target.tls { "https:" } else { "http:" }, location].concat();
+    }
+    if path.starts_with('/') || path.contains("://") {
+        return location.to_owned();
+    }
+    let mut parts: Vec<&str> = target.path.split('?').next().unwrap_or_default().trim_start_matches('/').split('/').collect();
+    if !path.is_empty() {
+        parts.pop();
+        for part in path.split('/') {
+            match part {
+                "." => {}
+                ".." => _ = parts.pop(),
+                _ => parts.push(part),
+            }
+        }
+    }
+    format!("/{}{rest}", parts.join("/"))
 }
 
 async fn once(target: &Target) -> Result<Answer, String> {
@@ -203,5 +226,9 @@ mod tests {
         assert_eq!(redirected(&target("/"), "/other").unwrap().path, "/other");
         assert_eq!(redirected(&target("/"), "https://10.0.0.1/x").unwrap().port, 443);
         assert!(redirected(&target("/"), "http://example.org/").is_none());
+        assert!(redirected(&target("/"), "//example.org/").is_none());
+        for (location, path) in [("login", "/a/login"), ("./ui/", "/a/ui/"), ("../x?to=/y", "/x?to=/y"), ("?c", "/a/b?c")] {
+            assert_eq!(redirected(&target("/a/b?q"), location).unwrap().path, path);
+        }
     }
 }

@@ -29,6 +29,8 @@ pub struct Job {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Success,
+    /// A success that is worth a word.
+    Warning(String),
     /// The container answered that it is not well, or did not answer.
     Failure(String),
     /// The probe itself could not be made, which says nothing about the container.
@@ -84,7 +86,7 @@ pub async fn run(job: Job) {
         if matches!(outcome, Outcome::Errored(_)) {
             continue;
         }
-        let Some(verdict) = counter.count(outcome == Outcome::Success, &job.probe) else { continue };
+        let Some(verdict) = counter.count(!matches!(outcome, Outcome::Failure(_)), &job.probe) else { continue };
         job.shared.set_probe(|results| {
             let map = match job.kind {
                 Kind::Liveness => &mut results.liveness,
@@ -138,11 +140,7 @@ async fn attempt(job: &Job) -> Outcome {
             user_agent: "kube-probe/1.36",
             strict: false,
         };
-        return match http::get(&target, timeout).await {
-            Ok(answer) if (200..400).contains(&answer.status) => Outcome::Success,
-            Ok(answer) => Outcome::Failure(format!("HTTP probe failed with statuscode: {}", answer.status)),
-            Err(cause) => Outcome::Failure(cause),
-        };
+        return http::get(&target, timeout).await.map_or_else(Outcome::Failure, |answer| by_status(answer.status, &answer.body));
     }
     if let Some(tcp) = &job.probe.tcp_socket {
         let host = tcp.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| job.pod_ip.clone());
@@ -155,6 +153,14 @@ async fn attempt(job: &Job) -> Outcome {
         return grpc::check(&job.pod_ip, action.port, action.service.as_deref().unwrap_or_default(), timeout).await;
     }
     Outcome::Errored(format!("missing probe handler for {}:{}", crate::pod::described(&job.pod), job.container.name))
+}
+
+fn by_status(status: u16, body: &str) -> Outcome {
+    match status {
+        200..300 => Outcome::Success,
+        300..400 => Outcome::Warning(format!("Probe terminated redirects, Response body: {body}")),
+        _ => Outcome::Failure(format!("HTTP probe failed with statuscode: {status}")),
+    }
 }
 
 /// `$(NAME)` stands for variables whose values are written in the spec.
@@ -186,19 +192,20 @@ async fn tcp_probe(host: &str, port: u16, timeout: Duration) -> Outcome {
 
 fn report(job: &Job, outcome: &Outcome) {
     let result = match outcome {
-        Outcome::Success => "successful",
+        Outcome::Success | Outcome::Warning(_) => "successful",
         Outcome::Failure(_) => "failed",
         Outcome::Errored(_) => "unknown",
     };
     let labels = probe_labels(job.kind.word(), result, &job.pod, &job.container.name);
     *job.context.probe_totals.lock().entry(labels).or_default() += 1;
-    let note = match outcome {
+    let (reason, what, text) = match outcome {
         Outcome::Success => return,
-        Outcome::Failure(text) => format!("{} probe failed: {text}", job.kind.word()),
-        Outcome::Errored(text) => format!("{} probe errored: {text}", job.kind.word()),
+        Outcome::Warning(text) => ("ProbeWarning", "warning", text),
+        Outcome::Failure(text) => ("Unhealthy", "failed", text),
+        Outcome::Errored(text) => ("Unhealthy", "errored", text),
     };
     let field = format!("spec.containers{{{}}}", job.container.name);
-    job.context.event(&job.pod, Some(&field), EventType::Warning, "Unhealthy", note);
+    job.context.event(&job.pod, Some(&field), EventType::Warning, reason, format!("{} probe {what}: {text}", job.kind.word()));
 }
 
 #[cfg(test)]
@@ -223,5 +230,12 @@ mod tests {
         assert_eq!(tcp_probe("127.0.0.1", port, Duration::from_secs(1)).await, Outcome::Success);
         drop(listener);
         assert!(matches!(tcp_probe("127.0.0.1", port, Duration::from_secs(1)).await, Outcome::Failure(_)));
+    }
+
+    #[test]
+    fn a_redirect_that_is_not_followed_is_told() {
+        assert_eq!(by_status(204, ""), Outcome::Success);
+        assert_eq!(by_status(302, "away"), Outcome::Warning("Probe terminated redirects, Response body: away".into()));
+        assert_eq!(by_status(400, "secret"), Outcome::Failure("HTTP probe failed with statuscode: 400".into()));
     }
 }
