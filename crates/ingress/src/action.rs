@@ -28,11 +28,18 @@ pub struct Action {
     pub allowed: Option<Vec<IpNet>>,
     /// `None`: as the Service's port says.
     pub protocol: Option<Protocol>,
-    /// How long a backend may take to begin its answer.
-    pub patience: Option<Duration>,
+    pub patience: Option<Patience>,
     pub filters: Filters,
     pub shares: Vec<Share>,
     pub turn: Turn,
+}
+
+/// How long a backend may take to begin its answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    pub time: Duration,
+    /// It begins anew with each piece of the request's body.
+    pub spares_uploads: bool,
 }
 
 /// A part of the requests.
@@ -136,7 +143,7 @@ impl Action {
             to_https,
             allowed: wishes.allowed.clone(),
             protocol: wishes.protocol,
-            patience: Some(wishes.patience),
+            patience: Some(Patience { time: wishes.patience, spares_uploads: true }),
             filters: Filters { path: wishes.rewrite.clone(), ..Filters::default() },
             shares: vec![Share { backend, weight: 1, filters: Filters::default() }],
             turn: Turn::default(),
@@ -179,14 +186,13 @@ impl NewPath {
 }
 
 impl Redirect {
-    /// `port`: that of the entrance.
-    pub fn location(&self, is_tls: bool, host: &str, port: u16, matched: &str, uri: &Uri) -> String {
+    /// `port`: that of the entrance. `path`: the new one.
+    pub fn location(&self, is_tls: bool, host: &str, port: u16, path: &str, uri: &Uri) -> String {
         let own = if is_tls { "https" } else { "http" };
         let scheme = self.scheme.as_deref().unwrap_or(own);
         let known = if scheme == "https" { 443 } else { 80 };
         let port = self.port.unwrap_or(if self.scheme.is_some() { known } else { port });
         let port = if port == known { String::new() } else { format!(":{port}") };
-        let path = self.path.as_ref().map_or_else(|| uri.path().to_owned(), |path| path.of(matched, uri.path()));
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         format!("{scheme}://{}{port}{path}{query}", self.host.as_deref().unwrap_or(host))
     }
@@ -220,13 +226,12 @@ mod tests {
     fn redirects() {
         let check = |redirect: Redirect, is_tls, port, expected: &str| {
             let uri = "/foo/a?b=c".parse().unwrap();
-            assert_eq!(redirect.location(is_tls, "h", port, "/foo", &uri), expected);
+            assert_eq!(redirect.location(is_tls, "h", port, "/foo/a", &uri), expected);
         };
         check(Redirect::default(), false, 80, "http://h/foo/a?b=c");
         check(Redirect::default(), false, 8080, "http://h:8080/foo/a?b=c");
         check(Redirect { scheme: Some("https".into()), ..Redirect::default() }, false, 8080, "https://h/foo/a?b=c");
         check(Redirect { host: Some("x".into()), port: Some(444), ..Redirect::default() }, true, 443, "https://x:444/foo/a?b=c");
-        check(Redirect { path: Some(NewPath::Prefix("/n".into())), ..Redirect::default() }, true, 443, "https://h/n/a?b=c");
     }
 
     #[test]

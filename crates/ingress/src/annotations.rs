@@ -25,7 +25,7 @@ const KNOWN: [&str; 11] = [
 ];
 
 /// How a backend is spoken to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Protocol {
     #[default]
     Http,

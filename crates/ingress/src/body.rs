@@ -10,6 +10,7 @@ use http_body::{Frame, SizeHint};
 use hyper::body::{Body, Incoming};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::time::Instant;
 
 /// So many pieces may wait for a copy's receiver; one that is slower loses its copy, not the client its time.
 const WAITING: usize = 256;
@@ -20,19 +21,27 @@ pub struct Held(Arc<Mutex<Source>>);
 
 enum Source {
     /// The client's. An empty piece tells a copy that it is whole.
-    Client { body: Incoming, copies: Vec<Sender<Bytes>>, is_over: bool },
+    Client { body: Incoming, copies: Vec<Sender<Bytes>>, is_over: bool, moved: Option<Instant> },
     /// `None`: there was nothing to copy.
     Copy { pieces: Option<Receiver<Bytes>>, is_whole: bool },
 }
 
 impl Held {
     pub fn new(body: Incoming) -> Self {
-        Self(Arc::new(Mutex::new(Source::Client { body, copies: Vec::new(), is_over: false })))
+        Self(Arc::new(Mutex::new(Source::Client { body, copies: Vec::new(), is_over: false, moved: None })))
     }
 
     #[cfg(test)]
     pub fn empty() -> Self {
         Self(Arc::new(Mutex::new(Source::Copy { pieces: None, is_whole: true })))
+    }
+
+    /// When the last piece of the client's went on.
+    pub fn moved(&self) -> Option<Instant> {
+        match &*self.0.lock() {
+            Source::Client { moved, .. } => *moved,
+            Source::Copy { .. } => None,
+        }
     }
 
     /// Gets what is read of this one from now on.
@@ -56,8 +65,11 @@ impl Body for Held {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         match &mut *self.0.lock() {
-            Source::Client { body, copies, is_over } => {
+            Source::Client { body, copies, is_over, moved } => {
                 let polled = Pin::new(&mut *body).poll_frame(context);
+                if polled.is_ready() {
+                    *moved = Some(base::clock::monotonic());
+                }
                 *is_over |= matches!(polled, Poll::Ready(None | Some(Err(_))));
                 if !copies.is_empty() {
                     match &polled {

@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    CONNECTION, COOKIE, Entry, FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, TE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::uri::{Authority, PathAndQuery};
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -64,7 +66,8 @@ pub async fn forward(state: &State, entrance: &Entrance, request: Request<Incomi
     if request.method() == Method::CONNECT {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "no tunnels are made here");
     }
-    let host = authority.host().to_ascii_lowercase();
+    // With a dot at its end it is the same name.
+    let host = authority.host().trim_end_matches('.').to_ascii_lowercase();
     let view = state.view.read().clone();
     let &Entrance { port, has_ingresses, .. } = entrance;
     let question = Question { port, has_ingresses, method: request.method(), uri: request.uri(), headers: request.headers() };
@@ -81,7 +84,7 @@ pub async fn forward(state: &State, entrance: &Entrance, request: Request<Incomi
     if to_https && !entrance.is_tls {
         let port = Some(state.https_port);
         let redirect = Redirect { scheme: Some("https".into()), port, code: StatusCode::PERMANENT_REDIRECT, ..Redirect::default() };
-        return redirected(&redirect, entrance, &host, "", request.uri());
+        return redirected(&redirect, entrance, &host, route, request.uri());
     }
     let share = action.share();
     let mut filters = std::iter::once(&action.filters).chain(share.map(|share| &share.filters));
@@ -89,7 +92,7 @@ pub async fn forward(state: &State, entrance: &Entrance, request: Request<Incomi
         return plain(StatusCode::INTERNAL_SERVER_ERROR, "the rule for this address has a filter that is not known here");
     }
     if let Some(redirect) = filters.find_map(|filters| filters.redirect.as_ref()) {
-        return redirected(redirect, entrance, &host, route.prefix(), request.uri());
+        return redirected(redirect, entrance, &host, route, request.uri());
     }
     let Some(share) = share else { return plain(StatusCode::INTERNAL_SERVER_ERROR, "the rule for this address has no backend") };
     let targets = match &share.backend {
@@ -127,13 +130,18 @@ async fn pass(
         None => Ok(request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"))),
         Some(new) => {
             let path = route.renewed(new, request.uri().path());
-            PathAndQuery::try_from(request.uri().query().map_or(path.clone(), |query| format!("{path}?{query}")))
+            // The new path may bring a query of its own.
+            let mark = if path.contains('?') { '&' } else { '?' };
+            PathAndQuery::try_from(request.uri().query().map_or(path.clone(), |query| format!("{path}{mark}{query}")))
         }
     };
     let Ok(target) = target else { return plain(StatusCode::BAD_REQUEST, "the path is not valid") };
     let upgrade = take_upgrade(&mut request);
     let (mut parts, body) = request.into_parts();
     clean(&mut parts.headers, upgrade.is_some());
+    if parts.version == Version::HTTP_2 {
+        join_cookies(&mut parts.headers);
+    }
     tell_origin(&mut parts.headers, entrance, authority);
     for filters in filters {
         filters.request.apply(&mut parts.headers);
@@ -164,8 +172,9 @@ async fn pass(
     }
 }
 
-fn redirected(redirect: &Redirect, entrance: &Entrance, host: &str, matched: &str, uri: &Uri) -> Answer {
-    let location = redirect.location(entrance.is_tls, host, entrance.port, matched, uri);
+fn redirected(redirect: &Redirect, entrance: &Entrance, host: &str, route: &Route, uri: &Uri) -> Answer {
+    let path = redirect.path.as_ref().map(|new| route.renewed(new, uri.path()));
+    let location = redirect.location(entrance.is_tls, host, entrance.port, path.as_deref().unwrap_or(uri.path()), uri);
     let mut answer = plain(redirect.code, &format!("see {location}"));
     if let Ok(location) = HeaderValue::from_str(&location) {
         answer.headers_mut().insert(LOCATION, location);
@@ -176,7 +185,10 @@ fn redirected(redirect: &Redirect, entrance: &Entrance, host: &str, matched: &st
 /// The client's side of a connection that it wants to use for another protocol.
 fn take_upgrade(request: &mut Request<Incoming>) -> Option<hyper::upgrade::OnUpgrade> {
     let asks = tokens(request.headers()).any(|token| token.eq_ignore_ascii_case("upgrade"));
-    (asks && request.headers().contains_key(UPGRADE)).then(|| hyper::upgrade::on(request))
+    // In a tunnel of HTTP/2 further requests would reach the pod, and no rule would see them.
+    let is_http2 = |value: &HeaderValue| value.as_bytes().windows(3).any(|word| word.eq_ignore_ascii_case(b"h2c"));
+    (asks && request.headers().contains_key(UPGRADE) && !request.headers().get_all(UPGRADE).iter().any(is_http2))
+        .then(|| hyper::upgrade::on(request))
 }
 
 /// What the `Connection` header lists.
@@ -205,6 +217,17 @@ fn clean(headers: &mut HeaderMap, upgrades: bool) {
     if let Some(protocol) = protocol {
         headers.insert(UPGRADE, protocol);
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    }
+}
+
+/// In HTTP/2 browsers send a header for each cookie; servers of HTTP/1.1 read only one (RFC 9113, 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    let Entry::Occupied(mut cookies) = headers.entry(COOKIE) else { return };
+    let all: Vec<&[u8]> = cookies.iter().map(HeaderValue::as_bytes).collect();
+    if all.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&all.join(&b"; "[..]))
+    {
+        cookies.insert(joined);
     }
 }
 

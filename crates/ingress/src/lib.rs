@@ -2,7 +2,7 @@
 //!
 //! `routes` finds the rule for a request, `action` says what it asks for, `targets` has the pods behind a Service, `certificates` what a name shows;
 //! `watch` makes all of them from the API's objects (`gateway` those of the Gateway API) and says in their status where they are reached;
-//! `forward` passes one request on (`letter` to its pods, `line` has the connections), `stream` a whole connection, `datagrams` those of a client, `listen` takes them. Must not know nodes or pod networks.
+//! `forward` passes one request on (`letter` to its pods, `line` and `pool` have the connections), `stream` a whole connection, `datagrams` those of a client, `listen` takes them. Must not know nodes or pod networks.
 
 mod action;
 mod annotations;
@@ -15,6 +15,8 @@ mod hosts;
 mod letter;
 mod line;
 mod listen;
+mod paths;
+mod pool;
 mod routes;
 mod status;
 mod stream;

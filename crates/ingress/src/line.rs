@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::body::Held;
 use crate::letter::{CONNECT_TIMEOUT, IDLE};
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 struct Line {
     pod: SocketAddr,
@@ -68,11 +68,16 @@ fn kept(pod: SocketAddr) -> Option<Line> {
     KEPT.with_borrow_mut(|kept| kept.lines.get_mut(&pod)?.pop()).map(|(line, _)| line)
 }
 
+pub async fn connect(pod: SocketAddr) -> Result<TcpStream, Fault> {
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(pod)).await;
+    let stream = stream.map_err(|_| Fault::Connect("it takes too long".into()))?.map_err(|error| Fault::Connect(error.to_string()))?;
+    stream.set_nodelay(true).map_err(|error| Fault::Connect(error.to_string()))?;
+    Ok(stream)
+}
+
 impl Line {
     async fn open(pod: SocketAddr) -> Result<Self, Fault> {
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(pod)).await;
-        let stream = stream.map_err(|_| Fault::Connect("it takes too long".into()))?.map_err(|error| Fault::Connect(error.to_string()))?;
-        stream.set_nodelay(true).map_err(|error| Fault::Connect(error.to_string()))?;
+        let stream = connect(pod).await?;
         let (asks, wire) = handshake(TokioIo::new(stream)).await.map_err(|error| Fault::Broken(error.to_string()))?;
         Ok(Self { pod, asks, wire: Box::new(wire) })
     }

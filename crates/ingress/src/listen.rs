@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Lanes, Tasks};
@@ -12,12 +14,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use pki::tls::ClientAuth;
+use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 use crate::certificates::AtPort;
 use crate::forward::{Entrance, forward};
+use crate::letter::MAX_HEADERS;
 use crate::routes::Mode;
 use crate::watch::State;
 use crate::{Error, datagrams, stream};
@@ -88,6 +92,9 @@ impl Doors {
 
     fn door(&self, listener: &TcpListener, traffic: Traffic, has_ingresses: bool) -> Result<Door, Error> {
         let port = listener.local_addr().map_or(0, |address| address.port());
+        // Connections inherit it. Nothing else ends a WebSocket or a TCPRoute's connection whose client has vanished.
+        let probed = sockopt::set_socket_keepalive(listener, true).and_then(|()| sockopt::set_tcp_keepidle(listener, HEAD_TIMEOUT));
+        probed.map_err(|cause| Error::Port { port, cause: cause.into() })?;
         let certificates = Arc::new(AtPort { port, all: self.state.certificates.clone() });
         let tls = (traffic == Traffic::Tls).then(|| pki::tls::server_config(certificates, ClientAuth::None)).transpose()?;
         let tls = tls.map(|config| TlsAcceptor::from(Arc::new(config)));
@@ -218,15 +225,23 @@ async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, 
 }
 
 async fn serve(stream: wire::Stream, entrance: Entrance, state: Arc<State>) -> Result<(), String> {
-    let place = Arc::new((state, entrance));
-    let service = service_fn(move |request| {
+    let place = Arc::new((state, entrance, AtomicBool::new(false)));
+    let service = service_fn(|request| {
         let place = place.clone();
+        place.2.store(true, Ordering::Relaxed);
         async move { Ok::<_, Infallible>(forward(&place.0, &place.1, request).await) }
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
-    builder.http2().timer(TokioTimer::new()).max_concurrent_streams(250).keep_alive_interval(PING_EVERY);
-    builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await.map_err(|error| error.to_string())
+    builder.http2().timer(TokioTimer::new()).max_concurrent_streams(250).max_header_list_size(MAX_HEADERS).keep_alive_interval(PING_EVERY);
+    let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    // The library's limit begins only when the first bytes have told which HTTP it is.
+    let outcome = match tokio::time::timeout(HEAD_TIMEOUT, &mut served).await {
+        Ok(outcome) => outcome,
+        Err(_) if place.2.load(Ordering::Relaxed) => served.await,
+        Err(_) => return Err("it has asked nothing".into()),
+    };
+    outcome.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -291,6 +306,13 @@ mod tests {
         view.routes = Routes::new(&[], vec![entry], HashMap::from([(port + 1, listeners)]));
         view.whole = HashMap::from([(Traffic::Tcp.at(port), tcp), (Traffic::Udp.at(port), udp)]);
         view
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_says_nothing_loses_his_place() {
+        let (_client, stream) = tokio::io::duplex(100);
+        let served = serve(Box::new(stream), Entrance::new(LOCAL, 80, false, true), Arc::new(State::new(0).unwrap()));
+        assert_eq!(tokio::time::timeout(HEAD_TIMEOUT * 2, served).await, Ok(Err("it has asked nothing".into())));
     }
 
     #[tokio::test]

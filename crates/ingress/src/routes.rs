@@ -16,7 +16,10 @@ use regex::Regex;
 
 use crate::action::{Action, NewPath, Share};
 use crate::annotations::Wishes;
-use crate::hosts;
+use crate::{hosts, paths};
+
+/// What stands before the expression of an Ingress's path, as ingress-nginx writes them for nginx.
+const BEGINNING: &str = "(?i)^";
 
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -113,7 +116,9 @@ pub type Age = (Option<Timestamp>, String, String);
 pub struct Routes {
     /// By pattern (`hosts`).
     hosts: HashMap<String, Vec<Route>>,
-    /// For Ingresses' ports.
+    /// Default backends by the patterns of their Ingresses' hosts; that of an Ingress without rules is for all.
+    defaults: HashMap<String, Route>,
+    /// The oldest default backend, where none of these holds.
     fallback: Option<Route>,
     /// Those of Gateways by port.
     listeners: HashMap<u16, Listeners>,
@@ -150,7 +155,7 @@ impl Routes {
             routes.hosts.entry(entry.host).or_default().push(entry.route);
         }
         // A stable sort: the older of two equal rules stays first.
-        routes.hosts.values_mut().for_each(|list| list.order_by_key(|route| route.matcher.rank()));
+        routes.hosts.values_mut().for_each(|list| list.order_by_key(|route| route.matcher.rank(route.place == Place::Ingress)));
         routes
     }
 
@@ -159,11 +164,21 @@ impl Routes {
         let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
         let wishes = Wishes::of(ingress.metadata.annotations.as_ref()).0;
         let route = |path: PathMatch, backend: &IngressBackend| {
-            let action = Action::of_ingress(&wishes, backend_of(namespace, backend));
+            let mut action = Action::of_ingress(&wishes, backend_of(namespace, backend));
+            // A default backend has no groups, and ingress-nginx rewrites no path to itself.
+            action.filters.path.take_if(|new| match (&*new, &path) {
+                (NewPath::Groups(new), PathMatch::Expression(wanted)) => wanted.as_str().strip_prefix(BEGINNING) == Some(new.as_str()),
+                (new, _) => matches!(new, NewPath::Groups(_)),
+            });
             Route::new(Place::Ingress, Arc::new(Matcher::path(path)), Arc::new(action))
         };
-        if let (Some(backend), None) = (&spec.default_backend, &self.fallback) {
-            self.fallback = Some(route(PathMatch::Prefix("/".into()), backend));
+        if let Some(backend) = &spec.default_backend {
+            let all = || route(PathMatch::Prefix("/".into()), backend);
+            self.fallback.get_or_insert_with(all);
+            let rules = spec.rules.as_deref().unwrap_or_default();
+            for host in rules.iter().filter_map(|rule| rule.host.as_deref()).chain(rules.is_empty().then_some("")) {
+                self.defaults.entry(hosts::pattern(host)).or_insert_with(all);
+            }
         }
         let mut entries = Vec::new();
         for rule in spec.rules.iter().flatten() {
@@ -227,14 +242,18 @@ impl Routes {
             Place::Listener(port, pattern) => *port == question.port && Some(pattern) == listener,
         };
         let lists = hosts::patterns(host).filter_map(|pattern| Some((pattern, self.hosts.get(pattern)?)));
-        let mut found =
-            lists.filter_map(|(pattern, list)| list.iter().find(|route| is_here(pattern, &route.place) && route.matcher.holds(question)));
-        found.next().or(self.fallback.as_ref().filter(|_| question.has_ingresses))
+        let path = paths::plain(question.uri.path()).0;
+        let holds = |pattern, route: &Route| is_here(pattern, &route.place) && route.matcher.holds(&path, question);
+        let mut found = lists.filter_map(|(pattern, list)| list.iter().find(|route| holds(pattern, route)));
+        found.next().or_else(|| {
+            let own = hosts::patterns(host).find_map(|pattern| self.defaults.get(pattern).filter(|route| is_here(pattern, &route.place)));
+            own.or(self.fallback.as_ref().filter(|_| question.has_ingresses))
+        })
     }
 
     /// All Services that requests may go to.
     pub fn backends(&self) -> impl Iterator<Item = &Backend> {
-        self.hosts.values().flatten().chain(&self.fallback).flat_map(|route| route.action.backends())
+        self.hosts.values().flatten().chain(self.defaults.values()).chain(&self.fallback).flat_map(|route| route.action.backends())
     }
 }
 
@@ -250,6 +269,9 @@ impl Route {
 
     /// The path that a request goes on with.
     pub fn renewed(&self, new: &NewPath, path: &str) -> String {
+        // Escapes stay as they are, unless the rule holds only without them or `..` would lead out of the new prefix.
+        let (plain, has_dots) = paths::plain(path);
+        let path = if plain != path && (has_dots || !self.matcher.has_path(path)) { &*plain } else { path };
         match (new, &self.matcher.path) {
             (NewPath::Groups(text), PathMatch::Expression(wanted)) => {
                 let mut path_with_groups = String::new();
@@ -263,7 +285,7 @@ impl Route {
     }
 
     /// The part of the path that a new prefix replaces.
-    pub fn prefix(&self) -> &str {
+    fn prefix(&self) -> &str {
         match &self.matcher.path {
             PathMatch::Exact(path) | PathMatch::Prefix(path) => path,
             PathMatch::Expression(_) => "",
@@ -276,27 +298,31 @@ impl Matcher {
         Self { path, method: None, headers: Vec::new(), query: Vec::new() }
     }
 
-    /// The order of HTTPRouteRule.matches: the lower one is asked first.
-    fn rank(&self) -> impl Ord + use<> {
+    /// The order of HTTPRouteRule.matches: the lower one is asked first. Of an Ingress the longer path is, expression or not.
+    fn rank(&self, is_ingress: bool) -> impl Ord + use<> {
         let (kind, length) = match &self.path {
             PathMatch::Exact(_) => (0, 0),
+            PathMatch::Expression(wanted) if is_ingress => (2, wanted.as_str().len() - BEGINNING.len()),
             PathMatch::Expression(wanted) => (1, wanted.as_str().len()),
             PathMatch::Prefix(path) => (2, path.trim_end_matches('/').len()),
         };
         (kind, Reverse(length), self.method.is_none(), Reverse(self.headers.len()), Reverse(self.query.len()))
     }
 
-    fn holds(&self, question: &Question<'_>) -> bool {
-        let path = question.uri.path();
-        let has_path = match &self.path {
+    fn has_path(&self, path: &str) -> bool {
+        match &self.path {
             PathMatch::Exact(wanted) => wanted == path,
             PathMatch::Expression(wanted) => wanted.is_match(path),
             PathMatch::Prefix(wanted) => {
                 let rest = path.strip_prefix(wanted.trim_end_matches('/'));
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
             }
-        };
-        has_path
+        }
+    }
+
+    /// `path`: the plain one.
+    fn holds(&self, path: &str, question: &Question<'_>) -> bool {
+        self.has_path(path)
             && self.method.as_ref().is_none_or(|method| method == question.method)
             && self.headers.iter().all(|(name, text)| {
                 let value = question.headers.get(name).and_then(|value| value.to_str().ok());
@@ -349,10 +375,9 @@ fn decoded(text: &str) -> Cow<'_, str> {
 pub fn path_match(wishes: &Wishes, path: &HTTPIngressPath) -> Result<PathMatch, regex::Error> {
     let text = path.path.clone().filter(|path| !path.is_empty()).unwrap_or_else(|| "/".into());
     Ok(match path.path_type.as_str() {
-        // As ingress-nginx writes them for nginx.
-        _ if wishes.has_expressions => PathMatch::Expression(Regex::new(&format!("(?i)^{text}"))?),
-        "Exact" => PathMatch::Exact(text),
-        _ => PathMatch::Prefix(text),
+        _ if wishes.has_expressions => PathMatch::Expression(Regex::new(&format!("{BEGINNING}{text}"))?),
+        "Exact" => PathMatch::Exact(paths::plain(&text).0.into()),
+        _ => PathMatch::Prefix(paths::plain(&text).0.into()),
     })
 }
 
@@ -367,127 +392,4 @@ fn backend_of(namespace: &str, backend: &IngressBackend) -> Option<Backend> {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn ingress(name: &str, spec: Value) -> Arc<Ingress> {
-        let meta = json!({"name": name, "namespace": "shop", "annotations": {"nginx.ingress.kubernetes.io/rewrite-target": "/x"}});
-        Arc::new(serde_json::from_value(json!({"metadata": meta, "spec": spec})).unwrap())
-    }
-
-    fn path(path: &str, kind: &str, service: &str) -> Value {
-        json!({"path": path, "pathType": kind, "backend": {"service": {"name": service, "port": {"number": 80}}}})
-    }
-
-    fn find<'r>(routes: &'r Routes, host: &str, path: &str) -> Option<&'r Route> {
-        let (uri, headers) = (path.parse().unwrap(), HeaderMap::new());
-        routes.find(host, &Question { port: 80, has_ingresses: true, method: &Method::GET, uri: &uri, headers: &headers })
-    }
-
-    fn service(route: Option<&Route>) -> Option<&str> {
-        route?.action.shares.first()?.backend.as_ref().ok().map(|backend| backend.service.as_str())
-    }
-
-    #[test]
-    fn canaries_get_their_part() {
-        let rule = |paths: Value| json!({"rules": [{"host": "a.com", "http": {"paths": paths}}]});
-        let main = ingress("main", rule(json!([path("/", "Prefix", "old"), path("/x", "Exact", "x")])));
-        let mut canary = Ingress::clone(&ingress("canary", rule(json!([path("/", "Prefix", "new"), path("/y", "Exact", "y")]))));
-        let notes = [("canary", "true"), ("canary-weight", "25")];
-        let notes = notes.map(|(name, value)| (format!("nginx.ingress.kubernetes.io/{name}"), value.to_owned()));
-        canary.metadata.annotations = Some(notes.into());
-        let routes = Routes::new(&[Arc::new(canary), main], Vec::new(), HashMap::new());
-        let action = &find(&routes, "a.com", "/").unwrap().action;
-        let taken = (0..100).filter(|_| action.share().unwrap().backend.as_ref().unwrap().service == "new").count();
-        assert!((24..=26).contains(&taken), "{taken}");
-        assert_eq!(service(find(&routes, "a.com", "/x")), Some("x"));
-        assert_eq!(service(find(&routes, "a.com", "/y")), Some("old"));
-        assert_eq!(routes.alone.len(), 1);
-    }
-
-    #[test]
-    fn the_longest_path_of_the_nearest_host() {
-        let paths =
-            [path("/", "Prefix", "root"), path("/api/", "Prefix", "api"), path("/api/v1", "Exact", "one"), path("/api/v1", "Prefix", "v1")];
-        let ingresses = [
-            ingress("b", json!({"rules": [{"host": "Shop.example.com", "http": {"paths": [path("/", "Prefix", "late")]}}]})),
-            ingress("a", json!({"rules": [{"host": "shop.example.com", "http": {"paths": paths}}]})),
-            ingress("c", json!({"rules": [{"host": "*.example.com", "http": {"paths": [path("/w", "Prefix", "wild")]}}]})),
-            ingress("d", json!({"rules": [{"http": {"paths": [path("/all", "ImplementationSpecific", "all")]}}]})),
-            ingress("e", json!({"defaultBackend": {"service": {"name": "last", "port": {"name": "web"}}}})),
-        ];
-        let routes = Routes::new(&ingresses, Vec::new(), HashMap::new());
-        let check = |host: &str, path: &str, expected: &str| assert_eq!(service(find(&routes, host, path)), Some(expected), "{host}{path}");
-        check("shop.example.com", "/", "root");
-        check("shop.example.com", "/apis", "root");
-        check("shop.example.com", "/api", "api");
-        check("shop.example.com", "/api/v2", "api");
-        check("shop.example.com", "/api/v1", "one");
-        check("shop.example.com", "/api/v1/", "v1");
-        check("other.example.com", "/w/x", "wild");
-        check("a.b.example.com", "/w", "last");
-        check("other.example.com", "/all", "all");
-        check("elsewhere", "/", "last");
-        assert_eq!(routes.backends().count(), 8);
-    }
-
-    /// The example of ingress-nginx' page on rewriting.
-    #[test]
-    fn groups_of_a_path() {
-        let rule = json!({"rules": [{"http": {"paths": [path("/something(/|$)(.*)", "ImplementationSpecific", "web"), path("/(", "Prefix", "bad")]}}]});
-        let mut ingress = Ingress::clone(&ingress("a", rule));
-        ingress.metadata.annotations = Some([("nginx.ingress.kubernetes.io/rewrite-target".to_owned(), "/$2".to_owned())].into());
-        let routes = Routes::new(&[Arc::new(ingress)], Vec::new(), HashMap::new());
-        for (path, expected) in
-            [("/something", Some("/")), ("/something/", Some("/")), ("/Something/new", Some("/new")), ("/somethings", None)]
-        {
-            let renewed = find(&routes, "x", path).map(|route| route.renewed(route.action.filters.path.as_ref().unwrap(), path));
-            assert_eq!(renewed.as_deref(), expected, "{path}");
-        }
-    }
-
-    #[test]
-    fn a_listener_keeps_to_itself() {
-        let entry = |host: &str, port, listener: &str, name: &str, matcher: Matcher| {
-            let backend = Backend { namespace: "n".into(), service: name.into(), port: Port::Number(80) };
-            let action = Action::of_ingress(&Wishes::of(None).0, Some(backend));
-            let route = Route::new(Place::Listener(port, listener.into()), Arc::new(matcher), Arc::new(action));
-            Entry { age: (None, String::new(), name.into()), host: host.into(), route }
-        };
-        let all = || Matcher::path(PathMatch::Prefix("/".into()));
-        let post = Matcher { method: Some(Method::POST), ..all() };
-        let asks = Matcher { query: vec![("a b".into(), Text::Exact("c&d".into()))], ..all() };
-        let entries = vec![
-            entry("", 80, "", "any", all()),
-            entry("", 80, "", "post", post),
-            entry("", 80, "", "asks", asks),
-            entry("a.com", 80, "a.com", "near", Matcher::path(PathMatch::Exact("/near".into()))),
-            entry("", 81, "", "other", all()),
-            entry("b.raw.com", 80, ".raw.com", "raw", all()),
-        ];
-        let listener = |pattern: &str, mode| (Arc::from(pattern), mode);
-        let http = [listener("", Mode::Http), listener("a.com", Mode::Http), listener(".raw.com", Mode::Passthrough)];
-        let listeners = HashMap::from([(80, HashMap::from(http)), (81, HashMap::from([listener("", Mode::Http)]))]);
-        let routes = Routes::new(&[], entries, listeners);
-        let check = |port, method: Method, host: &str, uri: &str, expected: Option<&str>| {
-            let (uri, headers) = (uri.parse().unwrap(), HeaderMap::new());
-            let question = Question { port, has_ingresses: false, method: &method, uri: &uri, headers: &headers };
-            assert_eq!(service(routes.find(host, &question)), expected, "{port} {host}{uri}");
-        };
-        check(80, Method::GET, "x", "/", Some("any"));
-        check(80, Method::POST, "x", "/", Some("post"));
-        check(80, Method::GET, "x", "/?x&a+b=c%26d", Some("asks"));
-        check(80, Method::GET, "a.com", "/near", Some("near"));
-        check(80, Method::GET, "a.com", "/", None);
-        check(81, Method::GET, "a.com", "/", Some("other"));
-        check(82, Method::GET, "a.com", "/", None);
-        check(80, Method::GET, "b.raw.com", "/", None);
-        let stream = |host: &str, port| routes.stream(host, port).map(|(mode, route)| (mode, service(route)));
-        assert_eq!(stream("b.raw.com", 80), Some((Mode::Passthrough, Some("raw"))));
-        assert_eq!(stream("c.raw.com", 80), Some((Mode::Passthrough, None)));
-        assert_eq!((stream("a.com", 80), stream("b.raw.com", 81)), (None, None));
-        assert!(routes.has_streams(80) && !routes.has_streams(81));
-    }
-}
+mod tests;

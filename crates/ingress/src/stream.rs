@@ -10,8 +10,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::action::Action;
-use crate::letter::{ATTEMPTS, CONNECT_TIMEOUT, Secured};
+use crate::letter::{ATTEMPTS, CONNECT_TIMEOUT};
 use crate::listen::Gate;
+use crate::pool::Secured;
 use crate::routes::Mode;
 use crate::watch::View;
 

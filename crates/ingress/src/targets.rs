@@ -8,7 +8,7 @@ use api::core::v1::{Service, ServicePort};
 use api::discovery::v1::{Endpoint, EndpointSlice};
 
 use crate::annotations::Protocol;
-use crate::letter::Backends;
+use crate::pool::Backends;
 use crate::routes::Port;
 
 #[derive(Default)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::core::v1::{ConfigMap, Namespace, Secret, Service, ServicePort};
 use api::discovery::v1::EndpointSlice;
 use api::networking::v1::{Ingress, IngressBackend, IngressClass};
-use base::Tasks;
+use base::{Order, Tasks};
 use client::{Client, EventType, Informer, Informers, Recorder, object_ref};
 use hashbrown::{HashMap, HashSet};
 use parking_lot::RwLock;
@@ -18,9 +18,9 @@ use crate::action::Action;
 use crate::annotations::Wishes;
 use crate::certificates::{ByHost, Certificates};
 use crate::gateway::{self, Look, Plan, Trust};
-use crate::letter::Backends;
 use crate::listen::{Doors, Gate};
-use crate::routes::{Backend, Routes, path_match};
+use crate::pool::Backends;
+use crate::routes::{Backend, Routes, age, path_match};
 use crate::targets::{Targets, port_of};
 use crate::{CONTROLLER, Error, hosts, status, verified};
 
@@ -144,7 +144,7 @@ impl Watch {
         tokio::join!(self.secrets.synced(), self.namespaces.synced());
     }
 
-    /// Those of our classes; those without a class where one of ours is the default.
+    /// Those of our classes; those without a class where one of ours is the default. The oldest first.
     fn ours(&self) -> Vec<Arc<Ingress>> {
         let classes = self.classes.list();
         let own = classes.iter().filter(|class| class.spec.as_ref().and_then(|spec| spec.controller.as_deref()) == Some(CONTROLLER));
@@ -161,7 +161,9 @@ impl Watch {
                 None => takes_all,
             }
         };
-        self.ingresses.list().into_iter().filter(is_ours).collect()
+        let mut ours: Vec<Arc<Ingress>> = self.ingresses.list().into_iter().filter(is_ours).collect();
+        ours.order_by_cached_key(|ingress| age(&ingress.metadata));
+        ours
     }
 
     fn view(&mut self, ours: &[Arc<Ingress>], plan: Plan) -> View {
@@ -254,7 +256,10 @@ impl Watch {
                     .iter()
                     .flatten()
                     .chain(spec.rules.iter().flatten().filter(|_| tls.hosts.is_none()).filter_map(|rule| rule.host.as_ref()));
-                named.for_each(|host| drop(known.insert(hosts::pattern(host), key.clone())));
+                // As with paths, a later Ingress takes no host from an older one.
+                for host in named {
+                    known.entry(hosts::pattern(host)).or_insert_with(|| key.clone());
+                }
             }
         }
         known

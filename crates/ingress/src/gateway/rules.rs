@@ -8,8 +8,9 @@ use http::{Method, StatusCode};
 use regex::Regex;
 
 use super::types::{self, Compared, Match, Reference, Rule};
-use crate::action::{Action, Filters, Headers, Mirror, NewPath, Redirect, Share, Turn};
+use crate::action::{Action, Filters, Headers, Mirror, NewPath, Patience, Redirect, Share, Turn};
 use crate::annotations::Protocol;
+use crate::paths;
 use crate::routes::{Backend, Matcher, PathMatch, Text};
 
 /// As long as a backend of an Ingress has.
@@ -60,14 +61,14 @@ impl Compiler<'_> {
         let timeouts = [&rule.timeouts.request, &rule.timeouts.backend_request].map(|text| text.as_deref().map(duration));
         let patience = match timeouts {
             // Streams may be silent for long.
-            [None, None] => (!self.is_grpc).then_some(PATIENCE),
+            [None, None] => (!self.is_grpc).then_some(Patience { time: PATIENCE, spares_uploads: true }),
             given => {
                 let mut found = Vec::new();
                 for timeout in given.into_iter().flatten() {
                     found.push(timeout?);
                 }
                 // 0 is no limit.
-                found.into_iter().filter(|timeout| !timeout.is_zero()).min()
+                found.into_iter().filter(|timeout| !timeout.is_zero()).min().map(|time| Patience { time, spares_uploads: false })
             }
         };
         let protocol = self.is_grpc.then_some(Protocol::Http2);
@@ -185,8 +186,8 @@ fn matcher(wanted: &Match) -> Result<Matcher, String> {
 fn http_path(path: Option<&Compared>) -> Result<PathMatch, String> {
     let value = path.map(|path| path.value.clone()).filter(|value| !value.is_empty()).unwrap_or_else(|| "/".into());
     match path.and_then(|path| path.kind.as_deref()) {
-        None | Some("PathPrefix") => Ok(PathMatch::Prefix(value)),
-        Some("Exact") => Ok(PathMatch::Exact(value)),
+        None | Some("PathPrefix") => Ok(PathMatch::Prefix(paths::plain(&value).0.into())),
+        Some("Exact") => Ok(PathMatch::Exact(paths::plain(&value).0.into())),
         Some("RegularExpression") => expression(&value).map(PathMatch::Expression),
         Some(other) => Err(format!("the type {other:?} is not known")),
     }

@@ -1,6 +1,8 @@
 //! Requests from outside to a server behind an Ingress, with objects in a real API server.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod protocols;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 

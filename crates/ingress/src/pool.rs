@@ -1,0 +1,177 @@
+//! Connections to pods that `line` does not serve: with TLS, with HTTP/2, and those that become another protocol. Each has a task of its own, and all threads share them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use hashbrown::HashMap;
+use http::Response;
+use hyper::body::Incoming;
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
+
+use crate::annotations::Protocol;
+use crate::body::Held;
+use crate::gateway::Trust;
+use crate::letter::{CONNECT_TIMEOUT, IDLE, Letter, MAX_HEADERS};
+use crate::line::{self, Fault, LOOK_EVERY};
+use crate::verified;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Backends {
+    kept: Arc<Mutex<Kept>>,
+    tls: Arc<ClientConfig>,
+    /// Where pods have to prove who they are, so that nothing is said without TLS.
+    pub secured: Option<Secured>,
+}
+
+/// TLS for connections that go on whole.
+#[derive(Clone)]
+pub struct Secured {
+    pub connector: TlsConnector,
+    /// What is asked for.
+    pub name: ServerName<'static>,
+}
+
+type Way = (SocketAddr, Protocol);
+
+#[derive(Default)]
+struct Kept {
+    /// With when they were used last.
+    all: HashMap<Way, Vec<(Asks, Instant)>>,
+    is_watched: bool,
+}
+
+/// A connection ends when this is gone and its answers are whole.
+enum Asks {
+    One(http1::SendRequest<Held>),
+    Two(http2::SendRequest<Held>),
+}
+
+impl Backends {
+    pub fn new() -> Result<Self, pki::Error> {
+        Ok(Self { kept: Arc::default(), tls: Arc::new(pki::tls::unverified_client_config(None)?), secured: None })
+    }
+
+    /// For pods that have to prove who they are.
+    pub fn verified(trust: &Trust) -> Result<Self, String> {
+        let tls = Arc::new(verified::client_config(trust)?);
+        let name = ServerName::try_from(trust.hostname.clone()).map_err(|error| format!("{:?}: {error}", trust.hostname))?;
+        Ok(Self { kept: Arc::default(), secured: Some(Secured { connector: TlsConnector::from(tls.clone()), name }), tls })
+    }
+
+    /// `repeats`: it does no harm if the pod hears it twice.
+    pub async fn ask(&self, way: Way, letter: &Letter, repeats: bool) -> Result<Response<Incoming>, Fault> {
+        let mut kept = if letter.upgrades { None } else { self.take(way) };
+        loop {
+            let is_new = kept.is_none();
+            let asks = match kept.take() {
+                Some(asks) => asks,
+                None => self.open(way, letter.upgrades).await?,
+            };
+            let answer = match asks {
+                Asks::One(mut asks) => {
+                    let answer = asks.try_send_request(letter.in_http1()).await;
+                    if answer.is_ok() && !letter.upgrades {
+                        self.keep(way, Asks::One(asks));
+                    }
+                    answer
+                }
+                Asks::Two(mut asks) => asks.try_send_request(letter.in_http2(self.has_tls(way.1))?).await,
+            };
+            let mut error = match answer {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            // The pod may have ended a connection that was kept.
+            let was_sent = error.take_message().is_none();
+            if is_new || (was_sent && !repeats) {
+                return Err(Fault::Broken(error.into_error().to_string()));
+            }
+        }
+    }
+
+    fn has_tls(&self, protocol: Protocol) -> bool {
+        protocol == Protocol::Https || self.secured.is_some()
+    }
+
+    /// Only HTTP/1.1 `upgrades`.
+    async fn open(&self, way: Way, upgrades: bool) -> Result<Asks, Fault> {
+        let (pod, protocol) = way;
+        let mut is_http2 = protocol == Protocol::Http2 && !upgrades;
+        let stream = line::connect(pod).await?;
+        let stream: wire::Stream = if self.has_tls(protocol) {
+            let mut config = ClientConfig::clone(&self.tls);
+            let offered = [(!upgrades).then(|| b"h2".to_vec()), (!is_http2).then(|| b"http/1.1".to_vec())];
+            config.alpn_protocols = offered.into_iter().flatten().collect();
+            let name = self.secured.as_ref().map_or_else(|| pod.ip().into(), |secured| secured.name.clone());
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, stream)).await;
+            let stream = stream.map_err(|_| Fault::Connect("its TLS handshake takes too long".into()))?;
+            let stream = stream.map_err(|error| Fault::Connect(error.to_string()))?;
+            is_http2 |= stream.get_ref().1.alpn_protocol() == Some(b"h2");
+            Box::new(stream)
+        } else {
+            Box::new(stream)
+        };
+        let (stream, failed) = (TokioIo::new(stream), |error: hyper::Error| Fault::Connect(error.to_string()));
+        if !is_http2 {
+            let (asks, connection) = http1::handshake(stream).await.map_err(failed)?;
+            tokio::spawn(connection.with_upgrades());
+            return Ok(Asks::One(asks));
+        }
+        let handshake = http2::Builder::new(TokioExecutor::new()).max_header_list_size(MAX_HEADERS).handshake(stream);
+        let (asks, connection) = handshake.await.map_err(failed)?;
+        tokio::spawn(connection);
+        self.keep(way, Asks::Two(asks.clone()));
+        Ok(Asks::Two(asks))
+    }
+
+    /// One that can bear a request now. That of HTTP/2 stays for others too.
+    fn take(&self, way: Way) -> Option<Asks> {
+        let mut kept = self.kept.lock();
+        let list = kept.all.get_mut(&way)?;
+        let at = list.iter().rposition(|(asks, _)| match asks {
+            Asks::One(asks) => asks.is_ready(),
+            Asks::Two(asks) => asks.is_ready(),
+        })?;
+        if let (Asks::Two(asks), used) = &mut list[at] {
+            *used = base::clock::monotonic();
+            return Some(Asks::Two(asks.clone()));
+        }
+        Some(list.remove(at).0)
+    }
+
+    fn keep(&self, way: Way, asks: Asks) {
+        let mut kept = self.kept.lock();
+        let list = kept.all.entry(way).or_default();
+        if matches!(asks, Asks::Two(_)) {
+            list.clear();
+        }
+        list.push((asks, base::clock::monotonic()));
+        if !std::mem::replace(&mut kept.is_watched, true) {
+            tokio::spawn(watch(Arc::downgrade(&self.kept)));
+        }
+    }
+}
+
+/// Lets go of what has not been asked for long, and of what pods have ended.
+async fn watch(kept: Weak<Mutex<Kept>>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Some(kept) = kept.upgrade() else { return };
+        let mut kept = kept.lock();
+        kept.all.retain(|_, list| {
+            list.retain(|(asks, used)| used.elapsed() < IDLE && !matches!(asks, Asks::One(asks) if asks.is_closed()));
+            !list.is_empty()
+        });
+        kept.is_watched = !kept.all.is_empty();
+        if !kept.is_watched {
+            return;
+        }
+    }
+}
