@@ -48,7 +48,7 @@ pub struct Options {
     /// CIDRs towards which pods keep their own address; if unset, the nodes' pod CIDRs.
     #[arg(long, value_delimiter = ',')]
     pub pod_network_cidrs: Vec<IpNet>,
-    /// The MTU of the node's uplink; 0 takes that of the interface with the default route.
+    /// The MTU of the node's uplink; 0 takes the least of the interfaces with the default route and the node's address.
     #[arg(long, default_value_t = 0)]
     pub pod_uplink_mtu: u32,
 }
@@ -176,7 +176,7 @@ impl State {
     pub fn apply(&mut self, options: &Options, net: &dyn Net, mut nodes: Vec<NodeNetwork>) -> Result<(), Error> {
         let Some(own) = nodes.iter().position(|n| n.name == options.node_name) else { return Ok(()) };
         let this = nodes.swap_remove(own);
-        let uplink_mtu = if options.pod_uplink_mtu != 0 { options.pod_uplink_mtu } else { uplink_mtu(net)? };
+        let uplink_mtu = if options.pod_uplink_mtu != 0 { options.pod_uplink_mtu } else { uplink_mtu(net, &this.internal_ips)? };
         let snapshot = Snapshot {
             this,
             others: nodes,
@@ -264,11 +264,16 @@ fn networks(net: &dyn Net) -> Result<Vec<IpNet>, host::Error> {
     Ok(addresses.map(|address| address.net.trunc()).collect())
 }
 
-fn uplink_mtu(net: &dyn Net) -> Result<u32, host::Error> {
+/// Other nodes are reached by the interface with the node's address, which may be a private network or a VPN with smaller packets.
+fn uplink_mtu(net: &dyn Net, own: &[IpAddr]) -> Result<u32, host::Error> {
     let default = net.routes()?.into_iter().find(|r| r.dst.prefix_len() == 0);
-    let link = default.map(|route| net.link(&route.link)).transpose()?.flatten();
+    let (links, addresses) = (net.links()?, net.addresses()?);
     // A node without a default route still has pods: Ethernet's.
-    Ok(link.map_or(1500, |link| link.mtu))
+    let outward = default.and_then(|route| links.iter().find(|link| link.name == route.link)).map_or(1500, |link| link.mtu);
+    let is_own = |link: &&host::Link| addresses.iter().any(|address| address.link_index == link.index && own.contains(&address.net.addr()));
+    // Ours follow from the result.
+    let inward = links.iter().filter(is_own).filter(|link| link.name != BRIDGE && link.name != OVERLAY);
+    Ok(inward.fold(outward, |least, link| least.min(link.mtu)))
 }
 
 /// What of a Node object the network reads.
@@ -330,6 +335,15 @@ pub fn host_interface(container_id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_fit_the_way_to_other_nodes() {
+        let net = host::FakeNet::default();
+        net.apply(&Change::AddLink { name: "wg0".into(), kind: host::LinkKind::Bridge, mac: None, mtu: 1420, master: None, up: true })
+            .unwrap();
+        net.apply(&Change::AddAddress { link: "wg0".into(), net: "192.0.2.1/24".parse().unwrap() }).unwrap();
+        assert_eq!([1, 2].map(|last| uplink_mtu(&net, &[[192, 0, 2, last].into()]).unwrap()), [1420, 1500]);
+    }
 
     #[test]
     fn overlaps_are_events_of_the_node() {

@@ -52,7 +52,7 @@ pub struct Snapshot {
     pub overlay: Overlay,
     /// Those that this node is on, its pods' excepted.
     pub networks: Vec<IpNet>,
-    /// Of the interface with the default route.
+    /// Of the ways out and to other nodes.
     pub uplink_mtu: u32,
     pub data_dir: PathBuf,
 }

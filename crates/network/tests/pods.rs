@@ -168,3 +168,51 @@ fn host_ports(node: &Node) {
     assert_eq!(ask(&node.host, "10.244.0.1:8080"), "b 10.244.0.1");
     assert_ne!(a4, b4_again);
 }
+
+#[test]
+fn who_keeps_sending_to_a_host_port_reaches_the_next_pod() {
+    let node = Node::new("n5");
+    let client = node.host.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+    let ports = json!([{ "hostPort": 8125, "containerPort": 8125, "protocol": "udp" }]);
+    for name in ["n5a", "n5b"] {
+        let pod = ScratchNetns::new(name);
+        node.add(name, &pod, ports.clone());
+        let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:8125").unwrap());
+        socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
+        client.send_to(b"count", "10.244.0.1:8125").unwrap();
+        assert_eq!(socket.recv(&mut [0; 16]).ok(), Some(5), "{name}");
+        assert_eq!(node.call("DEL", name, &pod, &node.conf(ports.clone())).0, 0);
+    }
+}
+
+/// A network of IPv4 with one address for pods.
+fn tiny(node: &Node) -> String {
+    let mut conf: Value = serde_json::from_str(&node.conf(json!([]))).unwrap();
+    conf["subnets"] = json!(["10.244.0.0/30"]);
+    conf.to_string()
+}
+
+#[test]
+fn addresses_that_nobody_gave_back_return_when_they_are_needed() {
+    let node = Node::new("n6");
+    let (a, b) = (ScratchNetns::new("n6a"), ScratchNetns::new("n6b"));
+    assert_eq!(node.call("ADD", "a", &a, &tiny(&node)).0, 0);
+    let record = std::fs::File::open(node.data.path().join("oxikube/10.244.0.2@a@eth0")).unwrap();
+    let (recently, long_ago) = (record.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
+    let second = |since| {
+        record.set_modified(since).unwrap();
+        node.call("ADD", "b", &b, &tiny(&node)).1
+    };
+    assert_eq!(second(long_ago)["code"], cni::code::NO_ADDRESS, "its pod is there");
+    a.run("ip", &["link", "del", "eth0"]);
+    assert_eq!(second(recently)["code"], cni::code::NO_ADDRESS, "its pod may be about to come");
+    assert_eq!(second(long_ago)["ips"][0]["address"], "10.244.0.2/32");
+}
+
+#[test]
+fn a_pod_of_ipv4_has_no_address_that_policies_do_not_know() {
+    let (node, pod) = (Node::new("n7"), ScratchNetns::new("n7a"));
+    assert_eq!(node.call("ADD", "a", &pod, &tiny(&node)).0, 0);
+    let link = pod.run("ip", &["-d", "link", "show", "eth0"]);
+    assert!(link.contains("addrgenmode none"), "{link}");
+}

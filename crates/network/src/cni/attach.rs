@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use host::{Change, Link, LinkKind, LinuxNet, Mac, Net, Route};
 use ipnet::IpNet;
@@ -15,6 +16,8 @@ use crate::bridge::{Bridge, allow_ipv6, gateway};
 
 /// rtm_protocol "boot": as `ip route add` in a pod would leave it.
 const PROTOCOL_BOOT: u8 = 3;
+/// No ADD takes so long from the address to the interface.
+const WIRING: Duration = Duration::from_secs(300);
 
 fn attachment(env: &Env) -> Result<Attachment, CniError> {
     valid_attachment(&env.container_id, &env.ifname)?;
@@ -47,7 +50,7 @@ pub fn add(env: &Env, conf: &NetConf) -> Result<String, CniError> {
     if conf.subnets.is_empty() {
         return Err(CniError::new(code::INVALID_CONFIG, "subnets is empty: the node has no pod CIDR yet"));
     }
-    let ips = Ipam::open(&conf.data_dir, &conf.name)?.allocate(&owner, &conf.subnets)?;
+    let ips = allocate(conf, &owner)?;
     let wired = LinuxNet::here().map_err(CniError::from).and_then(|host| {
         let wired = wire(&host, env, conf, &owner, &ips)?;
         if !conf.runtime_config.port_mappings.is_empty() {
@@ -64,6 +67,22 @@ pub fn add(env: &Env, conf: &NetConf) -> Result<String, CniError> {
             Err(second) => Err(CniError::new(error.code, format!("{error}; and cleaning up: {second}"))),
         },
     }
+}
+
+/// Where no address is left, those of pods without an interface come back: a runtime that has lost its state, in a crash or with a disk, never gives them.
+fn allocate(conf: &NetConf, owner: &Attachment) -> Result<Vec<IpAddr>, CniError> {
+    let mut ipam = Ipam::open(&conf.data_dir, &conf.name)?;
+    match ipam.allocate(owner, &conf.subnets) {
+        Err(error) if error.code == code::NO_ADDRESS => {}
+        outcome => return outcome,
+    }
+    let host = LinuxNet::here()?;
+    for former in ipam.owners_before(SystemTime::from(base::clock::now()) - WIRING) {
+        if host.link(&host_interface(&former))?.is_none() {
+            give_back(&host, &mut ipam, &former)?;
+        }
+    }
+    ipam.allocate(owner, &conf.subnets)
 }
 
 fn wire(host: &LinuxNet, env: &Env, conf: &NetConf, owner: &Attachment, ips: &[IpAddr]) -> Result<String, CniError> {
@@ -106,6 +125,12 @@ fn configure_pod(pod: &LinuxNet, env: &Env, conf: &NetConf, ips: &[IpAddr]) -> R
     pod.apply(&Change::SetUp { name: "lo".into() })?;
     if ips.iter().any(IpAddr::is_ipv6) {
         ["lo", &env.ifname].into_iter().try_for_each(|link| allow_ipv6(pod, link))?;
+    } else {
+        // At an address of the link its neighbours would reach the pod straight across the bridge, past all network policies.
+        let key = format!("net/ipv6/conf/{}/addr_gen_mode", env.ifname.replace('.', "/"));
+        if pod.sysctl(&key)?.is_some() {
+            pod.set_sysctl(&key, "1")?;
+        }
     }
     for ip in ips {
         pod.apply(&Change::AddAddress { link: env.ifname.clone(), net: IpNet::from(*ip) })?;
@@ -133,9 +158,12 @@ fn remove(conf: &NetConf, owner: &Attachment) -> Result<(), CniError> {
     let host = LinuxNet::here()?;
     // The address is given back last: nothing may still lead to the old pod when another gets it.
     host.apply(&Change::DeleteLink { name: host_interface(owner) })?;
-    let mut ipam = Ipam::open(&conf.data_dir, &conf.name)?;
+    give_back(&host, &mut Ipam::open(&conf.data_dir, &conf.name)?, owner)
+}
+
+fn give_back(host: &LinuxNet, ipam: &mut Ipam, owner: &Attachment) -> Result<(), CniError> {
     if ipam.has_ports(owner) {
-        ports::close(&host, &ipam.of(owner))?;
+        ports::close(host, &ipam.of(owner))?;
     }
     ipam.release(owner)
 }

@@ -9,6 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use base::Order;
 use ipnet::IpNet;
@@ -81,6 +82,13 @@ impl Ipam {
 
     pub fn owners(&self) -> HashSet<Attachment> {
         self.taken.values().cloned().collect()
+    }
+
+    /// Those who got their addresses before that time.
+    pub fn owners_before(&self, time: SystemTime) -> HashSet<Attachment> {
+        let since = |ip, owner| fs::metadata(self.dir.join(name_of(ip, owner))).and_then(|file| file.modified());
+        let old = self.taken.iter().filter(|(ip, owner)| since(**ip, *owner).is_ok_and(|since| since < time));
+        old.map(|(_, owner)| owner.clone()).collect()
     }
 
     /// Gives back an attachment's addresses. Nothing to give back is no error.

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use host::flows::UDP;
 use host::ruleset::Family;
-use host::{Error, Net};
+use host::{Error, Flow, Net};
 use serde_json::Value;
 
 use super::CniError;
@@ -34,6 +35,41 @@ pub fn open(net: &dyn Net, bridge: &str, mappings: &[PortMapping], ips: &[IpAddr
         return Ok(());
     }
     admit_loopback(net, bridge)?;
+    write(net, bridge, &elements)?;
+    // The pod is better off with an open port than with none.
+    if let Err(error) = forget_senders(net, mappings, ips) {
+        tracing::warn!(%error, "who has sent to a host port before may not reach its pod");
+    }
+    Ok(())
+}
+
+/// UDP has no end: what a client that keeps sending says would go on to the former pod, or to nobody, for ever.
+fn forget_senders(net: &dyn Net, mappings: &[PortMapping], ips: &[IpAddr]) -> Result<(), Error> {
+    let of_udp: Vec<&PortMapping> = mappings.iter().filter(|mapping| mapping.protocol.eq_ignore_ascii_case("udp")).collect();
+    if of_udp.is_empty() {
+        return Ok(());
+    }
+    let node: Vec<IpAddr> = net.addresses()?.into_iter().map(|address| address.net.addr()).collect();
+    for ip in ips {
+        let is_stale = |flow: &Flow| {
+            let to = flow.to.ip();
+            let is_for = |mapping: &&PortMapping| {
+                mapping.host_port == flow.to.port() && host_ip(mapping).map_or_else(|| node.contains(&to), |host| host == to)
+            };
+            flow.protocol == UDP && flow.reply_from.ip() != *ip && of_udp.iter().any(is_for)
+        };
+        let family = if ip.is_ipv4() { Family::Ip } else { Family::Ip6 };
+        net.flows(family, &is_stale)?.iter().try_for_each(|flow| net.forget(flow))?;
+    }
+    Ok(())
+}
+
+/// `None`: all addresses.
+fn host_ip(mapping: &PortMapping) -> Option<IpAddr> {
+    mapping.host_ip.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified())
+}
+
+fn write(net: &dyn Net, bridge: &str, elements: &[Element]) -> Result<(), CniError> {
     let declare = table(bridge);
     let add = |script: &mut String| elements.iter().for_each(|e| push(script, "add", e, true));
     let mut script = declare.clone();
@@ -90,7 +126,7 @@ fn elements(mappings: &[PortMapping], ips: &[IpAddr]) -> Vec<Element> {
     let mut elements = Vec::new();
     for mapping in mappings.iter().filter(|m| m.host_port != 0) {
         let protocol = if mapping.protocol.is_empty() { "tcp".to_owned() } else { mapping.protocol.to_ascii_lowercase() };
-        let host_ip: Option<IpAddr> = mapping.host_ip.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified());
+        let host_ip = host_ip(mapping);
         for ip in ips.iter().filter(|ip| host_ip.is_none_or(|host| host.is_ipv4() == ip.is_ipv4())) {
             let value = format!("{ip} . {}", mapping.container_port);
             let (map, key) = match host_ip {
