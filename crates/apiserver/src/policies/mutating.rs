@@ -92,8 +92,9 @@ impl Configuration for Kinds {
 /// What one policy is to do by one binding with one object of parameters.
 struct Turn<'t> {
     policy: &'t Policy<Work>,
-    params: &'t Value,
-    resource: &'t Arc<Resource>,
+    binding: &'t Binding,
+    params: Arc<Value>,
+    resource: Arc<Resource>,
     answers: &'t Answers<'t>,
 }
 
@@ -102,88 +103,79 @@ impl Mutating {
         Self { configured: Configured::new(objects), callouts, authorizer }
     }
 
-    async fn policy(
+    /// All are chosen before the first acts: a label that one of them sets does not bring in another.
+    async fn turns<'t>(
         &self,
-        policy: &Policy<Work>,
-        equivalents: &mut Equivalents,
-        answers: &Answers<'_>,
-        request: &mut AdmissionRequest<'_>,
-    ) -> Result<(), StatusError> {
-        let objects = &self.configured.objects;
-        let Some(resource) = policy.target.find(equivalents, objects, request).await? else { return Ok(()) };
-        for binding in &policy.bindings {
-            if let Some(target) = &binding.target
-                && target.find(equivalents, objects, request).await?.is_none()
-            {
-                continue;
-            }
-            let params = match params::find(&self.callouts, policy.params.as_ref(), binding.params.as_ref(), request.namespace).await {
-                Ok(params) => params,
-                Err(cause) => {
-                    failed(policy, binding, request, &format!("failed to configure binding: {cause}"))?;
+        policies: &'t [Policy<Work>],
+        answers: &'t Answers<'t>,
+        request: &AdmissionRequest<'_>,
+    ) -> Result<Vec<Turn<'t>>, StatusError> {
+        let (objects, mut equivalents, mut turns) = (&self.configured.objects, Equivalents::default(), Vec::new());
+        for policy in policies {
+            let Some(resource) = policy.target.find(&mut equivalents, objects, request).await? else { continue };
+            for binding in &policy.bindings {
+                if let Some(target) = &binding.target
+                    && target.find(&mut equivalents, objects, request).await?.is_none()
+                {
                     continue;
                 }
-            };
-            for params in &params {
-                let who = format!("{}/{}/{}", policy.name, binding.name, params["metadata"]["name"].as_str().unwrap_or_default());
-                if !request.rounds.asks(&who) {
-                    continue;
-                }
-                let turn = Turn { policy, params, resource: &resource, answers };
-                match self.turn(&turn, request).await? {
-                    Ok(true) => request.rounds.changed(),
-                    Ok(false) => {}
-                    Err(cause) => failed(policy, binding, request, &cause)?,
-                }
-                if policy.work.is_reinvoked {
-                    request.rounds.answered(who);
+                match params::find(&self.callouts, policy.params.as_ref(), binding.params.as_ref(), request.namespace).await {
+                    Ok(all) => {
+                        turns.extend(all.into_iter().map(|params| Turn { policy, binding, params, resource: resource.clone(), answers }))
+                    }
+                    Err(cause) => failed(policy, binding, request, &format!("failed to configure binding: {cause}"), "Forbidden")?,
                 }
             }
         }
-        Ok(())
+        Ok(turns)
     }
 
-    /// Whether the object is another one now. The inner error is the failure policy's.
-    async fn turn(&self, turn: &Turn<'_>, request: &mut AdmissionRequest<'_>) -> Result<Result<bool, String>, StatusError> {
-        let mut is_changed = false;
-        for (index, mutation) in turn.policy.work.mutations.iter().enumerate() {
+    async fn turn(&self, turn: &Turn<'_>, request: &mut AdmissionRequest<'_>) -> Result<(), StatusError> {
+        let Turn { policy, binding, params, resource, answers } = turn;
+        let who = format!("{}/{}/{}", policy.name, binding.name, params["metadata"]["name"].as_str().unwrap_or_default());
+        if !request.rounds.asks(&who) {
+            return Ok(());
+        }
+        for (index, mutation) in policy.work.mutations.iter().enumerate() {
             // Each of them sees what the one before has made.
-            let objects = &self.configured.objects;
-            let shown = Shown::new(objects, &self.callouts, request, turn.resource.clone(), turn.policy.reads).await?;
+            let shown = Shown::new(&self.configured.objects, &self.callouts, request, resource.clone(), policy.reads).await?;
             if index == 0 {
-                let hold = match &turn.policy.conditions {
-                    Ok(conditions) => conditions.hold(&shown.subject(turn.params), turn.answers).await,
+                let hold = match &policy.conditions {
+                    Ok(conditions) => conditions.hold(&shown.subject(params), answers).await,
                     Err(cause) => Err(cause.clone()),
                 };
                 match hold {
                     Ok(true) => {}
-                    Ok(false) => return Ok(Ok(false)),
-                    Err(cause) => return Ok(Err(cause)),
+                    Ok(false) => return Ok(()),
+                    Err(cause) => return failed(policy, binding, request, &cause, "Invalid"),
                 }
             }
-            let change = turn.answers.settle(|| evaluate(turn, mutation, &shown)).await;
-            let patched = match change.and_then(|change| applied(turn.resource, mutation, &shown, &change)) {
+            let change = answers.settle(|| evaluate(turn, mutation, &shown)).await;
+            let patched = match change.and_then(|change| applied(resource, mutation, &shown, &change)) {
+                Ok(patched) if patched == *shown.versioned.object => continue,
                 Ok(patched) => patched,
-                Err(cause) => return Ok(Err(cause)),
+                Err(cause) => {
+                    // Where a failure is ignored, the other mutations are made all the same.
+                    failed(policy, binding, request, &cause, "Invalid")?;
+                    continue;
+                }
             };
-            if patched == *shown.versioned.object {
-                continue;
+            let own = if shown.versioned.is_other { between(&self.callouts, resource, request.resource, patched).await? } else { patched };
+            match request.object.as_deref_mut().map_or(Ok(()), |draft| draft.replace(own)) {
+                Ok(()) => request.rounds.changed(),
+                Err(error) => failed(policy, binding, request, &format!("the changed object cannot be read: {error}"), "Invalid")?,
             }
-            let own =
-                if shown.versioned.is_other { between(&self.callouts, turn.resource, request.resource, patched).await? } else { patched };
-            let Some(draft) = request.object.as_deref_mut() else { return Ok(Ok(false)) };
-            if let Err(error) = draft.replace(own) {
-                return Ok(Err(format!("the changed object cannot be read: {error}")));
-            }
-            is_changed = true;
         }
-        Ok(Ok(is_changed))
+        if policy.work.is_reinvoked {
+            request.rounds.answered(who);
+        }
+        Ok(())
     }
 }
 
 /// `None`: the authorizer has to answer first.
 fn evaluate(turn: &Turn<'_>, mutation: &Mutation, shown: &Shown) -> Option<Result<Value, String>> {
-    let subject = shown.subject(turn.params);
+    let subject = shown.subject(&turn.params);
     let scene = Scene::new(&subject, turn.answers, &turn.policy.variables, REQUEST_BUDGET);
     let value = match &mutation.program {
         Ok(program) => scene.run(program),
@@ -224,12 +216,15 @@ fn ends_at_test(object: &Value, patch: &Value) -> bool {
 }
 
 /// The end of the write, unless it may go on without the policy.
-fn failed(policy: &Policy<Work>, binding: &Binding, request: &AdmissionRequest<'_>, cause: &str) -> Result<(), StatusError> {
+fn failed(policy: &Policy<Work>, binding: &Binding, request: &AdmissionRequest<'_>, cause: &str, reason: &str) -> Result<(), StatusError> {
     if policy.is_optional {
         return Ok(());
     }
     let message = format!("policy '{}' with binding '{}' denied request: {cause}", policy.name, binding.name);
-    Err(refusal(request, message, "Invalid".into()))
+    let mut error = refusal(request, message.clone(), reason.into());
+    // Unlike that of a validating policy it is 403 whatever the reason, and does not name the object.
+    (error.0.code, error.0.message) = (Some(403), Some(message));
+    Err(error)
 }
 
 impl Plugin for Mutating {
@@ -249,9 +244,8 @@ impl Plugin for Mutating {
             request.rounds.resume(NAME, &now);
             let (own, user) = (own_resource(request), request.user);
             let answers = Answers::new(self.authorizer.as_ref(), user, own);
-            let mut equivalents = Equivalents::default();
-            for policy in policies.iter() {
-                self.policy(policy, &mut equivalents, &answers, request).await?;
+            for turn in self.turns(&policies, &answers, request).await? {
+                self.turn(&turn, request).await?;
             }
             if let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {
                 request.rounds.pause(NAME, &now);

@@ -219,7 +219,10 @@ async fn a_patch_whose_test_fails_is_left_out() {
         let (code, made) = server.post(MAPS, map(name, data)).await;
         assert_eq!((code, &made["metadata"]["labels"]), (201, &expected), "{made}");
     }
-    assert_eq!(server.post(MAPS, map("c", Value::Null)).await.0, 422, "there is no data to look into");
+    // There is no data to look into.
+    let (code, refused) = server.post(MAPS, map("c", Value::Null)).await;
+    let message = refused["message"].as_str().unwrap();
+    assert!(code == 403 && message.starts_with("policy 'tested' with binding 'tested' denied request: JSON Patch: "), "{refused}");
 }
 
 #[tokio::test]
@@ -234,4 +237,24 @@ async fn reviews_pass_a_policy_about_everything() {
     assert_eq!(server.post("/apis/authentication.k8s.io/v1/tokenreviews", json!({"spec": {"token": "a"}})).await.0, 201);
     let review = json!({"spec": {"user": "jo", "nonResourceAttributes": {"verb": "get", "path": "/"}}});
     assert_eq!(server.post("/apis/authorization.k8s.io/v1/subjectaccessreviews", review).await.0, 201);
+}
+
+#[tokio::test]
+async fn policies_are_chosen_first_and_go_on_after_what_is_ignored() {
+    let server = server().await;
+    let apply = |expression: &str| json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}});
+    let mutations =
+        [apply("Object{data: {'a': object.data.missing}}"), apply("Object{metadata: Object.metadata{labels: {'late': 'yes'}}}")];
+    server
+        .policy(
+            "mutatingadmission",
+            "a",
+            json!({"failurePolicy": "Ignore", "reinvocationPolicy": "Never", "mutations": mutations}),
+            json!({}),
+        )
+        .await;
+    let spec = json!({"reinvocationPolicy": "IfNeeded", "mutations": [apply("Object{data: {'a': 'changed'}}")]});
+    server.policy("mutatingadmission", "b", spec, json!({"matchResources": {"objectSelector": {"matchLabels": {"late": "yes"}}}})).await;
+    let (_, made) = server.post(MAPS, map("a", json!({"a": "1"}))).await;
+    assert_eq!((&made["metadata"]["labels"], &made["data"]), (&json!({"late": "yes"}), &json!({"a": "1"})), "{made}");
 }
