@@ -128,6 +128,8 @@ impl Plugin for ResourceQuotas {
             for charge in futures::future::join_all(charged).await {
                 match charge {
                     Ok(charge) => request.charges.extend(charge),
+                    // A status tells of what has happened already; the controller counts it.
+                    Err(Refusal::Exceeded(_)) if request.subresource == "status" => {}
                     Err(Refusal::Exceeded(cause)) => return Err(forbid(request, cause)),
                     Err(Refusal::Failed(error)) => return Err(error),
                 }
