@@ -91,13 +91,15 @@ pub fn checks(snapshot: &Snapshot) -> BTreeMap<u16, Check> {
         let mut ips: Vec<_> = snapshot.endpoints_of(&service.key).iter().filter(|e| e.local && e.ready).map(|e| e.ip).collect();
         ips.order();
         ips.dedup();
+        // A pod with two addresses is one.
+        let of_ipv4 = ips.iter().filter(|ip| ip.is_ipv4()).count();
         let check: &mut Check = checks.entry(service.health_port).or_insert_with(|| Check {
             namespace: service.key.namespace.clone(),
             name: service.key.name.clone(),
             local_endpoints: 0,
         });
         // A service's ports have the same endpoints, mostly; the port with most of them counts.
-        check.local_endpoints = check.local_endpoints.max(ips.len());
+        check.local_endpoints = check.local_endpoints.max(of_ipv4).max(ips.len() - of_ipv4);
     }
     checks
 }
@@ -183,6 +185,7 @@ mod tests {
             |endpoints: Vec<Endpoint>| checks(&Snapshot::of([(service.clone(), endpoints)], NodeView::default()))[&30081].local_endpoints;
         assert_eq!(count(vec![endpoint(1, true, false), endpoint(2, false, true)]), 0);
         assert_eq!(count(vec![endpoint(1, true, false), endpoint(2, true, true)]), 1);
+        assert_eq!(count(vec![endpoint(2, true, true), Endpoint { ip: "fd00::2".parse().unwrap(), ..endpoint(2, true, true) }]), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -349,7 +349,6 @@ pub fn read_slice(slice: &EndpointSlice, node: &str) -> Option<Slice> {
 
 fn endpoint(endpoint: &SliceEndpoint, node: &str) -> Option<Endpoint> {
     let conditions = endpoint.conditions.as_ref();
-    let ready = conditions.and_then(|c| c.ready).unwrap_or(true);
     let hints = endpoint.hints.as_ref().map(|hints| Hints {
         zones: hints.for_zones.iter().flatten().map(|zone| zone.name.clone()).collect(),
         nodes: hints.for_nodes.iter().flatten().map(|node| node.name.clone()).collect(),
@@ -358,8 +357,8 @@ fn endpoint(endpoint: &SliceEndpoint, node: &str) -> Option<Endpoint> {
         // Endpoints have one address each: all others are ignored, as upstream does.
         ip: endpoint.addresses.first()?.parse().ok()?,
         port: 0,
-        ready,
-        serving: conditions.and_then(|c| c.serving).unwrap_or(ready),
+        ready: conditions.and_then(|c| c.ready).unwrap_or(true),
+        serving: conditions.and_then(|c| c.serving).unwrap_or(true),
         terminating: conditions.and_then(|c| c.terminating).unwrap_or(false),
         local: endpoint.node_name.as_deref() == Some(node),
         is_placed: endpoint.node_name.is_some(),
@@ -398,6 +397,12 @@ pub fn node_view(node: &Node) -> NodeView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_endpoint_serves_unless_it_says_no() {
+        let ending = serde_json::json!({"addresses": ["10.0.0.1"], "conditions": {"ready": false, "terminating": true}});
+        assert!(endpoint(&serde_json::from_value(ending).unwrap(), "n").unwrap().serving);
+    }
 
     #[test]
     fn what_a_later_list_does_not_name_is_gone() {

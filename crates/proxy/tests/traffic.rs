@@ -210,6 +210,7 @@ fn node_ports_are_open_where_the_settings_say() {
         (Mode::Nftables, "198.51.100.0/24", true, [closed, closed]),
         (Mode::Iptables, "0.0.0.0/0", true, [opened, opened]),
         (Mode::Iptables, "0.0.0.0/0", false, [opened, closed]),
+        (Mode::Iptables, "127.0.0.0/8", true, [closed, opened]),
         (Mode::Iptables, "198.51.100.0/24", true, [closed, closed]),
     ] {
         let node_ports = NodePorts::Cidrs(vec![cidr.parse().unwrap()]);
@@ -417,4 +418,15 @@ fn thousands_of_services_load() {
     assert_eq!(ask(&lab.client, "192.0.2.1:21999").split(' ').nth(1), Some("10.244.0.1"));
     lab.apply(&many[..1999]);
     assert_eq!(ask(&lab.client, "192.0.2.1:21999"), "ConnectionRefused");
+}
+
+#[test]
+fn a_node_that_is_an_endpoint_talks_to_itself_as_ever() {
+    let mut lab = Lab::new("p11");
+    lab.apply(&[(service("api", "10.96.0.1"), vec![Endpoint { ip: ip("192.0.2.1"), is_placed: false, ..a() }])]);
+    lab.node.enter(|| {
+        let listener = std::net::TcpListener::bind("192.0.2.1:0").unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert_eq!(listener.accept().unwrap().1, client.local_addr().unwrap());
+    });
 }

@@ -38,7 +38,8 @@ fn chains(snapshot: &Snapshot, settings: &Settings, family: Family) -> BTreeMap<
     add("filter-output-post-dnat", Some("type filter hook output priority -90"), new(&["service-endpoints-check", "cluster-ips-check"]));
     add("nat-prerouting", Some("type nat hook prerouting priority -100"), vec!["jump services".into()]);
     add("nat-output", Some("type nat hook output priority -100"), vec!["jump services".into()]);
-    let itself = format!("{ip} saddr . {ip} daddr @{ITSELF} masquerade fully-random");
+    // The node is an endpoint too, of the API server for one; what it says to itself without a Service stays as it is.
+    let itself = format!("ct status dnat {ip} saddr . {ip} daddr @{ITSELF} masquerade fully-random");
     add("nat-postrouting", Some("type nat hook postrouting priority 100"), vec![itself, "jump masquerading".into()]);
     let services = vec![
         format!("{ip} daddr . meta l4proto . th dport vmap @service-ips"),

@@ -2,7 +2,7 @@
 //! Pure. Source: pkg/proxy/iptables/proxier.go.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use host::iptables::{Table, Tables};
 use host::ruleset::Family;
@@ -13,6 +13,7 @@ use crate::compile::{LocalTraffic, NodePorts, Settings, Usable, node_port_ips, u
 use crate::model::{Endpoint, ServicePort, Snapshot};
 
 pub const TABLES: &[&str] = &["filter", "nat"];
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// True for kube-proxy's chains; the kubelet and network plugins have others that begin with KUBE.
 pub fn is_own(chain: &str) -> bool {
@@ -44,7 +45,8 @@ fn opens_all(settings: &Settings, family: Family) -> bool {
 
 /// Node ports at 127.0.0.1: IPv4 alone has the sysctl for that (`route_localnet`).
 pub fn has_localhost_ports(settings: &Settings, family: Family) -> bool {
-    family == Family::Ip && settings.localhost_node_ports && opens_all(settings, family)
+    let NodePorts::Cidrs(cidrs) = &settings.node_ports else { return false };
+    family == Family::Ip && settings.localhost_node_ports && cidrs.iter().any(|cidr| cidr.contains(&LOCALHOST))
 }
 
 pub fn compile(snapshot: &Snapshot, settings: &Settings, family: Family) -> Tables {
@@ -164,7 +166,8 @@ impl Compiler<'_> {
             Self::rule(&mut self.nat, "KUBE-SERVICES", format!("{text} -m addrtype --dst-type LOCAL{except} -j KUBE-NODEPORTS"));
             return;
         }
-        for ip in node_port_ips(self.snapshot, self.settings).filter(|ip| self.family.holds(ip)) {
+        let localhost = has_localhost_ports(self.settings, self.family).then_some(LOCALHOST);
+        for ip in node_port_ips(self.snapshot, self.settings).filter(|ip| self.family.holds(ip)).chain(localhost) {
             Self::rule(&mut self.nat, "KUBE-SERVICES", format!("{text} -d {ip} -j KUBE-NODEPORTS"));
         }
     }
