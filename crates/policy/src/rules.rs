@@ -185,6 +185,8 @@ impl<'a> Compiler<'a> {
             // What was forgotten in the middle would be learned again from the next packet, in whichever direction that goes.
             let middle = "ct state new tcp flags & (fin | syn | rst | ack) != syn";
             rules.extend(["saddr", "daddr"].map(|end| format!("{middle} {ip} {end} @isolated goto cut")));
+            // The answer to a neighbour who has knocked straight across the bridge, where no rule saw it.
+            rules.push(format!("ct state invalid tcp flags & (syn | ack) == syn | ack {ip} saddr @isolated drop"));
         }
         rules.push(format!("{ip} {end} vmap @{direction_name}-pods"));
         self.chains.insert(direction_name.into(), Chain { hook: Some(hook(direction)), rules });

@@ -134,6 +134,23 @@ fn connections_begin_and_end_as_the_policy_says() {
 }
 
 #[test]
+fn a_short_cut_between_neighbours_leads_to_no_connection() {
+    let mut lab = Lab::new("pols");
+    let ip = |pod: usize, args: &str| drop(lab.pods[pod].run("ip", &args.split_whitespace().collect::<Vec<_>>()));
+    ip(1, &format!("link add near type veth peer name near netns {}", lab.pods[0].name));
+    for pod in [0, 1] {
+        lab.pods[pod].run("sysctl", &["-qw", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.near.rp_filter=0"]);
+        ip(pod, "link set near up");
+    }
+    ip(1, &format!("route add {SERVER}/32 dev near src {CLIENT}"));
+    lab.serve();
+    lab.policy(None);
+    says(&mut (0..10).find_map(|_| lab.connect().ok()).unwrap()).unwrap();
+    lab.policy(Some(json!({ "podSelector": { "matchLabels": { "app": "server" } } })));
+    assert!(lab.connect().is_err());
+}
+
+#[test]
 fn the_kernel_takes_every_kind_of_rule() {
     let mut lab = Lab::new("polk");
     let ports = json!([{ "port": 80 }, { "port": 8000, "endPort": 9000 }, { "port": "web" }, { "port": "dns", "protocol": "UDP" }, { "protocol": "SCTP" }]);

@@ -50,7 +50,7 @@ fn rule<'a>(table: &'a Table, words: &mut Vec<&'a str>, packet: &Packet) -> Opti
             ["jump", target] => return chain(table, target, packet).map(Some),
             // Those of later packets.
             ["ct", "state", "established" | "related", ..] | ["ct", "direction", "reply", ..] => return None,
-            ["ct", "state", "new", "tcp", "flags", ..] => return None,
+            ["ct", "state", "new" | "invalid", "tcp", "flags", ..] => return None,
             _ => {}
         }
         let key = key(words, packet);
