@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use rand::Rng;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose, SanType,
-    SerialNumber, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyUsagePurpose,
+    SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 
-use crate::certificate::to_pem;
-use crate::request::{user, with_subject};
+use crate::certificate::{key_id, to_pem};
+use crate::request::{user, with_names};
 use crate::{Certificate, Error, PrivateKey, Request, Result};
 
 /// kubeadm's validity (cmd/kubeadm/app/constants): ten years for a CA, one for what it signs.
@@ -97,7 +97,7 @@ impl Authority {
     pub fn load(certificate_pem: &str, key_pem: &str) -> Result<Self> {
         let certificate = Certificate::from_pem(certificate_pem)?;
         let key = PrivateKey::from_pem(key_pem)?;
-        if certificate.public_der != key.public_der() {
+        if !key.is_of(&certificate.der) {
             return Err(Error::Mismatch);
         }
         if !certificate.is_ca {
@@ -106,8 +106,18 @@ impl Authority {
         Ok(Self { certificate, certificate_pem: certificate_pem.to_owned(), key })
     }
 
-    fn issuer(&self) -> Result<Issuer<'static, &rcgen::KeyPair>> {
-        Issuer::from_ca_cert_der(&self.certificate.der, self.key.pair()).map_err(sign_error)
+    /// What rcgen signs with. Its name is put in afterwards, byte for byte: `named`.
+    fn issuer(&self) -> Issuer<'static, &rcgen::KeyPair> {
+        let mut params = CertificateParams::default();
+        if let Some(id) = key_id(&self.certificate.der) {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id);
+        }
+        Issuer::new(params, self.key.pair())
+    }
+
+    /// As PEM.
+    fn named(&self, draft: &rcgen::Certificate, subject: Option<&[u8]>) -> Result<String> {
+        Ok(to_pem(&with_names(draft.der(), &self.certificate.subject, subject, &self.key)?))
     }
 
     /// Signs a certificate for a new key; both as PEM.
@@ -118,21 +128,20 @@ impl Authority {
     /// One that holds for so many seconds.
     pub fn issue_for(&self, leaf: &Leaf, seconds: i64, now: jiff::Timestamp) -> Result<(String, PrivateKey)> {
         let key = PrivateKey::generate()?;
-        Ok((to_pem(&self.sign(leaf, &key, seconds, now)?), key))
+        Ok((self.named(&self.draft(leaf, &key, seconds, now)?, None)?, key))
     }
 
     /// The certificate of a user in any number of groups.
     pub fn issue_user(&self, name: &str, groups: &[String], seconds: i64, now: jiff::Timestamp) -> Result<(String, PrivateKey)> {
         let key = PrivateKey::generate()?;
-        let unnamed = self.sign(&Leaf::client(name, None), &key, seconds, now)?;
-        Ok((to_pem(&with_subject(&unnamed, &user(name, groups), &self.key)?), key))
+        let unnamed = self.draft(&Leaf::client(name, None), &key, seconds, now)?;
+        Ok((self.named(&unnamed, Some(&user(name, groups)))?, key))
     }
 
-    fn sign(&self, leaf: &Leaf, key: &PrivateKey, seconds: i64, now: jiff::Timestamp) -> Result<Vec<u8>> {
+    fn draft(&self, leaf: &Leaf, key: &PrivateKey, seconds: i64, now: jiff::Timestamp) -> Result<rcgen::Certificate> {
         let mut params = leaf_params(leaf, seconds, now)?;
         params.use_authority_key_identifier_extension = true;
-        let certificate = params.signed_by(key.pair(), &self.issuer()?).map_err(sign_error)?;
-        Ok(certificate.der().to_vec())
+        params.signed_by(key.pair(), &self.issuer()).map_err(sign_error)
     }
 
     /// Signs a request as it stands, its signature checked; the caller has approved what it asks for. `seconds` is how long the certificate holds;
@@ -164,8 +173,8 @@ impl Authority {
             params.subject_alt_names.push(SanType::URI(uri.as_str().try_into().map_err(sign_error)?));
         }
         let public = SubjectPublicKeyInfo::from_der(&request.public_der).map_err(sign_error)?;
-        let unnamed = params.signed_by(&public, &self.issuer()?).map_err(sign_error)?;
-        Ok(to_pem(&with_subject(unnamed.der(), &request.subject, &self.key)?))
+        let unnamed = params.signed_by(&public, &self.issuer()).map_err(sign_error)?;
+        self.named(&unnamed, Some(&request.subject))
     }
 }
 
@@ -346,5 +355,27 @@ mod tests {
         let other = PrivateKey::generate().unwrap();
         assert!(matches!(Authority::load(&ca.certificate_pem, &other.to_pem()), Err(Error::Mismatch)));
         assert!(Authority::load(&ca.certificate_pem, &ca.key.to_pem()).is_ok());
+    }
+
+    #[test]
+    fn an_authority_whose_name_has_an_attribute_twice() {
+        let plain = Authority::create("kubernetes", now()).unwrap();
+        let name = user("Issuing CA", &["Example".to_owned(), "Platform".to_owned()]);
+        let pem = to_pem(&with_names(&plain.certificate.der, &name, Some(&name), &plain.key).unwrap());
+        let ca = Authority::load(&pem, &plain.key.to_pem()).unwrap();
+        let leaf = Leaf::client("jane", None);
+        let asked = Request::from_pem(request(&leaf, &PrivateKey::generate().unwrap()).unwrap().as_bytes()).unwrap();
+        let signed = [
+            ca.issue(&leaf, now()).unwrap().0,
+            ca.issue_user("jane", &[], 600, now()).unwrap().0,
+            ca.sign_request(&asked, &[], 600, now()).unwrap(),
+        ];
+        let id = key_id(&ca.certificate.der).unwrap();
+        for pem_signed in signed {
+            let certificate = Certificate::from_pem(&pem_signed).unwrap();
+            assert_eq!(certificate.issuer, name);
+            assert!(certificate.der.windows(id.len()).any(|part| part == id), "it names its authority's key");
+            assert_eq!(ClientRoots::from_pem(&pem).unwrap().verify(&[certificate.der], now()).unwrap().common_name, "jane");
+        }
     }
 }

@@ -4,7 +4,7 @@ use base64::Engine;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer};
 use std::net::IpAddr;
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 use x509_parser::revocation_list::{CertificateRevocationList, RevokedCertificate};
 
@@ -118,6 +118,15 @@ impl Certificate {
         }
         id
     }
+}
+
+/// The subject key identifier, by which what a certificate has signed names it.
+pub(crate) fn key_id(der: &[u8]) -> Option<Vec<u8>> {
+    let (_, parsed) = X509Certificate::from_der(der).ok()?;
+    parsed.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+        _ => None,
+    })
 }
 
 /// A certificate as PEM.

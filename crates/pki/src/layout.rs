@@ -223,6 +223,8 @@ impl Work {
             Some(pem) => PrivateKey::from_pem(&pem).map_err(|e| e.in_file(&private))?,
             None => {
                 let key = PrivateKey::generate()?;
+                // A public key that is there is of another one. The private one comes last: it says that both are done.
+                self.write(&public, &key.public_pem(), files::CERTIFICATE_MODE)?;
                 self.write(&private, &key.to_pem(), files::KEY_MODE)?;
                 key
             }
@@ -335,5 +337,15 @@ mod tests {
         assert!(ensure(dir.path(), &names(), now).unwrap().ca.is_none());
         std::fs::remove_file(made.paths.pki("apiserver.crt")).unwrap();
         assert!(ensure(dir.path(), &names(), now).unwrap_err().to_string().contains("apiserver.crt"));
+    }
+
+    #[test]
+    fn a_new_key_for_tokens_comes_with_its_public_half() {
+        let (dir, now) = (tempfile::tempdir().unwrap(), at("2026-01-01T00:00:00Z"));
+        let paths = ensure(dir.path(), &names(), now).unwrap().paths;
+        std::fs::remove_file(paths.pki("sa.key")).unwrap();
+        ensure(dir.path(), &names(), now).unwrap();
+        let read = |name: &str| files::read_required(&paths.pki(name)).unwrap();
+        assert_eq!(PrivateKey::from_pem(&read("sa.key")).unwrap().public_pem(), read("sa.pub"));
     }
 }

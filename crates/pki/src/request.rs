@@ -137,17 +137,18 @@ fn content(der: &[u8]) -> (usize, usize) {
     (2 + long, 2 + long + length)
 }
 
-/// The certificate that was just made, in DER, with this subject and signed again: rcgen keeps only one value of each attribute, and users have several
-/// groups.
-pub(crate) fn with_subject(certificate: &[u8], subject: &[u8], key: &PrivateKey) -> Result<Vec<u8>> {
+/// The certificate that was just made, in DER, with these names and signed again: rcgen keeps only one value of each attribute, but users have several
+/// groups, and authorities of companies several units and parts of a domain. Without `subject` it keeps its own.
+pub(crate) fn with_names(certificate: &[u8], issuer: &[u8], subject: Option<&[u8]>, key: &PrivateKey) -> Result<Vec<u8>> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(request_error)?;
-    let old = parsed.subject().as_raw();
+    let (old_issuer, old) = (parsed.issuer().as_raw(), parsed.subject().as_raw());
     let (outer, _) = content(certificate);
     let body = &certificate[outer..];
     let (start, end) = content(body);
-    // The old subject is a part of the same bytes.
-    let at = old.as_ptr().addr() - body.as_ptr().addr();
-    let body_new = wrap(SEQUENCE, &[&body[start..at], subject, &body[at + old.len()..end]]);
+    // The old names are parts of the same bytes.
+    let [first, second] = [old_issuer, old].map(|name| name.as_ptr().addr() - body.as_ptr().addr());
+    let times = &body[first + old_issuer.len()..second];
+    let body_new = wrap(SEQUENCE, &[&body[start..first], issuer, times, subject.unwrap_or(old), &body[second + old.len()..end]]);
     let algorithm = &body[end..];
     let algorithm = &algorithm[..content(algorithm).1];
     let signature = key.pair().sign(&body_new).map_err(request_error)?;

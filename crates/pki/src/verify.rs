@@ -1,4 +1,4 @@
-//! Verification of client certificates against a CA bundle.
+//! Verification of certificates against a CA bundle.
 
 use rustls_pki_types::CertificateDer;
 
@@ -25,6 +25,13 @@ impl ClientRoots {
         verified.map_err(|fault| Error::Certificate(format!("{:?}: {fault}", facts.common_name)))?;
         Ok(facts)
     }
+}
+
+/// Whether the first certificate of `chain`, by way of the others, comes from an authority of `bundle` and is good now; both are PEM.
+pub fn check_chain(chain: &str, bundle: &str, is_server: bool, now: jiff::Timestamp) -> Result<()> {
+    let purpose = if is_server { Purpose::Server } else { Purpose::Client };
+    let verified = Authorities::from_pem(bundle)?.verify(&crate::certificate::bundle_from_pem(chain)?, purpose, now);
+    verified.map_err(|fault| Error::Certificate(fault.to_string()))
 }
 
 /// Whether `authority`'s key made the signature of `certificate`; says nothing of times or uses.
