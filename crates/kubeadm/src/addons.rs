@@ -61,7 +61,7 @@ pub fn proxy(settings: &Settings) -> Result<Vec<Value>> {
 }
 
 /// Cluster DNS under the names of the one that others install.
-pub fn dns(settings: &Settings) -> Result<Vec<Value>> {
+pub fn dns(settings: &Settings, replicas: Option<i32>) -> Result<Vec<Value>> {
     let files = json!({ "kubeconfig.conf": kubeconfig(&format!("https://{}", settings.endpoint()))? });
     let (volume, mount) = mounted("coredns", DNS_FILES);
     let command = [
@@ -97,7 +97,7 @@ pub fn dns(settings: &Settings) -> Result<Vec<Value>> {
     let labels = json!({ "k8s-app": "kube-dns" });
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "coredns", "namespace": "kube-system", "labels": labels },
-        "spec": { "replicas": 2, "selector": { "matchLabels": labels }, "strategy": { "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 1 } },
+        "spec": { "replicas": replicas.unwrap_or(2), "selector": { "matchLabels": labels }, "strategy": { "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 1 } },
             "template": { "metadata": { "labels": labels }, "spec": spec } },
     });
     let rules = json!([

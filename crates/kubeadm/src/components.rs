@@ -34,10 +34,19 @@ fn merge(told: &mut Value, usual: Value) {
     }
 }
 
-/// The same for every node of the cluster.
+/// For this machine.
 pub fn kubelet(told: Option<&Value>, cluster: &ClusterConfiguration) -> Result<Value> {
+    let mut config = kubelets(told, cluster)?;
+    if Path::new(RESOLVED).exists() {
+        merge(&mut config, json!({ "resolvConf": RESOLVED }));
+    }
+    Ok(config)
+}
+
+/// The same for every node of the cluster: nothing in it names a file that only some machines have.
+pub fn kubelets(told: Option<&Value>, cluster: &ClusterConfiguration) -> Result<Value> {
     let mut config = told.cloned().unwrap_or_else(|| json!({}));
-    let mut usual = json!({
+    let usual = json!({
         "apiVersion": KUBELET.0, "kind": KUBELET.1,
         "authentication": {
             "anonymous": { "enabled": false }, "webhook": { "enabled": true },
@@ -51,9 +60,7 @@ pub fn kubelet(told: Option<&Value>, cluster: &ClusterConfiguration) -> Result<V
         "rotateCertificates": true,
         "staticPodPath": root::MANIFESTS,
     });
-    if Path::new(RESOLVED).exists() {
-        usual["resolvConf"] = json!(RESOLVED);
-    }
+
     merge(&mut config, usual);
     Ok(config)
 }

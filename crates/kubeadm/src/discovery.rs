@@ -73,6 +73,11 @@ impl Info {
         checks.into_iter().filter_map(Result::err).collect()
     }
 
+    /// Whether the cluster knows the token's first part.
+    pub fn has_signature(&self) -> bool {
+        self.signature.is_some()
+    }
+
     fn is_signed_by(&self, token: &Token) -> bool {
         self.signature.as_ref().is_some_and(|signature| pki::detached::is_valid(signature, &self.kubeconfig, &token.id, &token.secret))
     }
@@ -105,7 +110,10 @@ impl Info {
 
     fn check_hash(&self, wanted: &[String], advice: Advice) -> Result<()> {
         let hash = hash_of_authority(&self.ca_pem)?;
-        if wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(&hash)) {
+        // While one authority takes the place of another there are both.
+        let bundle = pki::certificate::bundle_from_pem(&self.ca_pem)?;
+        let all = bundle.iter().map(|der| hash_of_authority(&pki::certificate::to_pem(der))).collect::<Result<Vec<_>>>()?;
+        if wanted.is_empty() || wanted.iter().any(|wanted| all.contains(&wanted.to_lowercase())) {
             return Ok(());
         }
         bail!(
@@ -256,5 +264,19 @@ mod tests {
         let other = Token { secret: "fedcba9876543210".into(), ..token.clone() };
         assert!(text(info.check_token(&other, "u", ADVICE)).contains("second part"));
         assert!(text(Info { signature: None, ..info }.check_token(&token, "u", ADVICE)).contains("expired"));
+    }
+
+    #[test]
+    fn any_authority_of_a_bundle_may_be_named() {
+        let [old, new] = ["old", "new"].map(|name| pki::Authority::create(name, base::clock::now()).unwrap().certificate_pem);
+        let info = Info {
+            kubeconfig: String::new(),
+            signature: None,
+            is_signed: true,
+            endpoint: String::new(),
+            time: None,
+            ca_pem: format!("{old}{new}"),
+        };
+        assert!(info.check_hash(&[hash_of_authority(&new).unwrap()], ADVICE).is_ok());
     }
 }

@@ -6,6 +6,7 @@ use anyhow::{Result, bail, ensure};
 use tokio::sync::OnceCell;
 
 use crate::certs::command::random_key;
+use crate::config::ClusterConfiguration;
 use crate::image::Program;
 use crate::patches::Patches;
 use crate::phases::Thing::{Conf, File, Manifest, Object, Pki};
@@ -210,6 +211,13 @@ pub fn help() -> String {
     listing(&phases())
 }
 
+/// The cluster remembers the add-ons that were left out, so that no upgrade brings them.
+fn disable_skipped(cluster: &mut ClusterConfiguration, skipped: &[String]) {
+    let is_skipped = |name: &str| skipped.iter().any(|phase| phase == "addon" || phase == name);
+    cluster.dns.disabled |= is_skipped("addon/coredns");
+    cluster.proxy.disabled |= is_skipped("addon/kube-proxy");
+}
+
 pub async fn start(options: Options, program: &'static dyn Program) -> Result<()> {
     let mut settings = options.flags.settings()?;
     ensure!(
@@ -222,6 +230,7 @@ pub async fn start(options: Options, program: &'static dyn Program) -> Result<()
     let trial = if options.dry_run || settings.init.dry_run { Some(Trial::new("init", &settings)?) } else { None };
     let ignored = [&options.ignore_preflight_errors[..], &settings.init.node_registration.ignore_preflight_errors].concat();
     let skipped = if options.skip_phases.is_empty() { settings.init.skip_phases.clone() } else { options.skip_phases };
+    disable_skipped(&mut settings.cluster, &skipped);
     let patches = options.patches.as_deref().or(settings.init.patches.as_ref().map(|told| Path::new(&told.directory)));
     let work = Work {
         alone: options.command.as_ref().map(|Command::Phase { alone, .. }| alone.clone()).unwrap_or_default(),
@@ -251,4 +260,18 @@ pub async fn start(options: Options, program: &'static dyn Program) -> Result<()
         trial.show()?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn add_ons_that_are_left_out_are_disabled() {
+        for (phase, expected) in [("addon/kube-proxy", (false, true)), ("addon", (true, true)), ("preflight", (false, false))] {
+            let mut cluster = ClusterConfiguration::example();
+            disable_skipped(&mut cluster, &[phase.to_owned()]);
+            assert_eq!((cluster.dns.disabled, cluster.proxy.disabled), expected, "{phase}");
+        }
+    }
 }

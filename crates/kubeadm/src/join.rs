@@ -5,7 +5,7 @@ pub mod phases;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use tokio::sync::OnceCell;
 
 use self::found::Found;
@@ -87,7 +87,7 @@ impl Options {
     fn configuration(&self, server: Option<&String>) -> Result<JoinConfiguration> {
         let mut join = match &self.config {
             Some(path) => {
-                let told = self.beside_file(server);
+                let told = self.beside_file();
                 ensure!(told.is_empty(), "can not mix '--config' with arguments [{}]: write them into the file", told.join(" "));
                 let found = documents::read(path)?;
                 found.warn(path);
@@ -109,9 +109,8 @@ impl Options {
         Ok(join)
     }
 
-    fn beside_file(&self, server: Option<&String>) -> Vec<&'static str> {
+    fn beside_file(&self) -> Vec<&'static str> {
         let given = [
-            ("api-server-endpoint", server.is_some()),
             ("apiserver-advertise-address", self.apiserver_advertise_address.is_some()),
             ("apiserver-bind-port", self.apiserver_bind_port.is_some()),
             ("certificate-key", self.certificate_key.is_some()),
@@ -146,16 +145,13 @@ impl Options {
         JoinConfiguration { control_plane, discovery, ..JoinConfiguration::default() }
     }
 
-    /// Flags that only a control plane has.
-    fn check_plane(&self) -> Result<()> {
-        let idle = [
-            ("--apiserver-advertise-address", self.apiserver_advertise_address.is_some()),
-            ("--apiserver-bind-port", self.apiserver_bind_port.is_some()),
-            ("--certificate-key", self.certificate_key.is_some()),
-        ];
-        match idle.iter().find(|(_, is_given)| *is_given && !self.control_plane && self.config.is_none()) {
-            Some((flag, _)) => bail!("{flag} is for machines with a control plane: add --control-plane, or leave it out"),
-            None => Ok(()),
+    /// Flags that only a control plane has. Scripts give them to all machines alike.
+    fn warn_of_idle(&self) {
+        let is_given = self.apiserver_advertise_address.is_some() || self.apiserver_bind_port.is_some() || self.certificate_key.is_some();
+        if is_given && !self.control_plane && self.config.is_none() {
+            eprintln!(
+                "[preflight] WARNING: --control-plane is also required when passing control-plane related flags such as [certificate-key, apiserver-advertise-address, apiserver-bind-port]"
+            );
         }
     }
 }
@@ -168,7 +164,7 @@ fn split(words: &[String]) -> (Vec<String>, Option<Vec<String>>) {
 }
 
 pub async fn start(options: Options, program: &'static dyn Program) -> Result<()> {
-    options.check_plane()?;
+    options.warn_of_idle();
     let (addresses, phase) = split(&options.words);
     ensure!(addresses.len() <= 1, "one address of a cluster, not {}: {}", addresses.len(), addresses.join(" "));
     let join = options.configuration(addresses.first())?;
@@ -198,6 +194,10 @@ pub async fn start(options: Options, program: &'static dyn Program) -> Result<()
     say!("[preflight] Reading configuration from the \"kubeadm-config\" ConfigMap in namespace \"kube-system\"...");
     work.settings.cluster = uploaded::cluster_configuration(&found.client).await?;
     work.settings.kubelet = Some(uploaded::kubelet_configuration(&found.client).await?);
+    // Only the cluster says whether etcd is to run here, or is somebody else's and may do so already.
+    if checks && is_plane {
+        common::preflight::plane(&work).context("error execution phase preflight")?;
+    }
     // Where it has none, nodes know only the first control plane.
     ensure!(
         !is_plane || !work.settings.cluster.control_plane_endpoint.is_empty(),
@@ -253,7 +253,7 @@ mod tests {
 
     fn read(line: &str) -> Result<JoinConfiguration> {
         let options = Line::try_parse_from(line.split(' ')).unwrap().options;
-        options.check_plane()?;
+
         options.configuration(options.words.first())
     }
 
@@ -288,6 +288,15 @@ mod tests {
         check("join --token abcdef.0123456789abcdef --discovery-token-ca-cert-hash sha256:00", "apiServerEndpoint");
         check("join 192.0.2.1:6443 --token abcdef.0123456789abcdef", "--discovery-token-unsafe-skip-ca-verification");
         check("join 192.0.2.1:6443 --discovery-token-ca-cert-hash sha256:00", "token is invalid");
-        check("join 192.0.2.1:6443 --certificate-key 00", "add --control-plane");
+    }
+
+    #[test]
+    fn lines_of_scripts() {
+        let join = read("join 192.0.2.1:6443 --token abcdef.0123456789abcdef --discovery-token-unsafe-skip-ca-verification --apiserver-advertise-address 192.0.2.2 --node-name Two").unwrap();
+        assert!(join.control_plane.is_none() && join.node_registration.name == "two");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, crate::config::to_yaml(&JoinConfiguration::example()).unwrap()).unwrap();
+        let join = read(&format!("join 192.0.2.1:6443 --node-name two --config {}", file.path().display())).unwrap();
+        assert_eq!(join.discovery.bootstrap_token.unwrap().api_server_endpoint, "kube-apiserver:6443");
     }
 }

@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use pki::certificate::bundle_from_pem;
 use pki::kubeconfig::{NamedUser, User};
 use pki::{Certificate, Kubeconfig, Leaf, files};
 
 use crate::certs::{self, CA};
+use crate::connection;
 use crate::root::{KUBERNETES, Root};
 use crate::settings::{Flags, Settings};
 use crate::text::say;
@@ -71,15 +73,17 @@ pub fn ensure_in(root: &Root, folder: &Path, settings: &Settings, config: &Confi
         root.read(settings.pki("ca.crt"))?.with_context(|| format!("{} is needed: kubeadm init phase certs ca", settings.pki("ca.crt")))?;
     if let Some(current) = Kubeconfig::read(&root.at(&path))? {
         let (cluster, _) = current.current().with_context(|| format!("{path}: its current context names nothing"))?;
+        let believed = bundle_from_pem(&connection::server_of(&root.at(&path))?.1).with_context(|| path.clone())?;
         ensure!(
-            cluster.ca_pem().as_deref() == Some(&ca_pem),
+            bundle_from_pem(&ca_pem)?.iter().any(|authority| believed.contains(authority)),
             "a kubeconfig file {path:?} exists already but has got the wrong CA cert: remove it"
         );
-        ensure!(
-            cluster.server == server,
-            "a kubeconfig file {path:?} exists already but has got the wrong API Server URL ({}, not {server}): remove it",
-            cluster.server
-        );
+        if cluster.server != server {
+            eprintln!(
+                "a kubeconfig file {path:?} exists already but has an unexpected API Server URL: expected: {server}, got: {}",
+                cluster.server
+            );
+        }
         say!("[kubeconfig] Using existing kubeconfig file: {path:?}");
         return Ok(());
     }
@@ -155,4 +159,24 @@ pub fn run(options: Options) -> Result<()> {
     };
     crate::text::print(&made.to_yaml()?);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_others_stays_where_it_believes_the_cluster() {
+        let folder = tempfile::tempdir().unwrap();
+        let flags = Flags { apiserver_advertise_address: Some("192.0.2.5".into()), node_name: Some("one".into()), ..Flags::default() };
+        let (root, settings) = (Root(folder.path().to_owned()), flags.settings().unwrap());
+        certs::ensure_authority(&root, &settings, CA).unwrap();
+        let with = |ca_pem: &str| {
+            Kubeconfig::with_certificate("c", "https://balancer.test:6443", ca_pem, "u", "", "").write(&root.conf("scheduler")).unwrap();
+            ensure(&root, &settings, &SCHEDULER)
+        };
+        with(root.read(settings.pki("ca.crt")).unwrap().unwrap().trim()).unwrap();
+        let other = pki::Authority::create("kubernetes", base::clock::now()).unwrap();
+        assert!(with(&other.certificate_pem).unwrap_err().to_string().contains("wrong CA cert"));
+    }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::config::types::{Arg, HostPathMount};
 use crate::image;
-use crate::machine::join_host_port;
+use crate::machine::{host_and_port, join_host_port};
 use crate::root::conf;
 use crate::settings::Settings;
 
@@ -84,9 +84,41 @@ pub fn component(settings: &Settings, name: &str, signs: bool) -> Value {
     .manifest()
 }
 
-/// Only localhost: nobody else asks.
-fn own_probe(port: u16, live: &'static str, ready: Option<&'static str>) -> Probe {
-    Probe { host: "127.0.0.1".into(), port, scheme: "HTTPS", live, ready }
+/// The last value that a flag is told.
+fn told_value<'a>(told: &'a [Arg], name: &str) -> Option<&'a str> {
+    told.iter().rev().find(|arg| arg.name == name).map(|arg| arg.value.as_str())
+}
+
+/// Where this machine reaches what listens at an address.
+pub fn reachable(address: Option<&str>) -> String {
+    address.filter(|address| !["", "0.0.0.0", "::"].contains(address)).unwrap_or("127.0.0.1").to_owned()
+}
+
+/// Host and port at which the controller manager or the scheduler listens.
+pub fn listener(told: &[Arg], port: u16) -> (String, u16) {
+    (reachable(told_value(told, "bind-address")), told_value(told, "secure-port").and_then(|port| port.parse().ok()).unwrap_or(port))
+}
+
+fn own_probe(told: &[Arg], port: u16, live: &'static str, ready: Option<&'static str>) -> Probe {
+    let (host, port) = listener(told, port);
+    Probe { host, port, scheme: "HTTPS", live, ready }
+}
+
+/// etcd is asked at the first address of its metrics.
+fn etcd_probe(told: &[Arg]) -> Probe {
+    let url = told_value(told, "listen-metrics-urls").and_then(|urls| urls.split(',').next()?.split_once("://"));
+    let (host, port) = url.and_then(|(_, rest)| host_and_port(rest.trim_end_matches('/'))).unwrap_or_default();
+    let scheme = if url.is_some_and(|(scheme, _)| scheme == "https") { "HTTPS" } else { "HTTP" };
+    Probe { host: reachable(Some(&host)), port: port.unwrap_or(2381), scheme, live: "/livez", ready: Some("/readyz") }
+}
+
+/// Told ones take the place of ours that have their name or their path.
+fn with_told(mut mounts: Vec<Mount>, told: &[HostPathMount]) -> Vec<Mount> {
+    for mount in told.iter().map(Mount::told) {
+        mounts.retain(|other| other.name != mount.name && other.at != mount.at);
+        mounts.push(mount);
+    }
+    mounts
 }
 
 fn patience(settings: &Settings) -> u64 {
@@ -108,7 +140,6 @@ fn apiserver(settings: &Settings) -> Pod {
     let mut flags = vec![
         ("advertise-address", settings.advertise_address().to_owned()),
         ("allow-privileged", "true".into()),
-        ("authorization-mode", "Node,RBAC".into()),
         ("client-ca-file", pki("ca.crt")),
         ("enable-admission-plugins", "NodeRestriction".into()),
         ("enable-bootstrap-token-auth", "true".into()),
@@ -130,10 +161,14 @@ fn apiserver(settings: &Settings) -> Pod {
         ("tls-cert-file", pki("apiserver.crt")),
         ("tls-private-key-file", pki("apiserver.key")),
     ];
+    // The API server refuses the two together.
+    if told_value(&told.extra_args, "authorization-config").is_none() {
+        flags.push(("authorization-mode", "Node,RBAC".into()));
+    }
     flags.extend(etcd_flags(settings));
     let mut mounts = certificates(settings);
     mounts.extend(etcd_certificates(settings));
-    mounts.extend(told.extra_volumes.iter().map(Mount::told));
+    let mounts = with_told(mounts, &told.extra_volumes);
     Pod {
         name: "kube-apiserver",
         command: command("kube-apiserver", flags, &told.extra_args),
@@ -208,14 +243,14 @@ fn controller_manager(settings: &Settings, signs: bool) -> Pod {
     }
     let mut mounts = certificates(settings);
     mounts.push(Mount::new("kubeconfig", &kubeconfig, "FileOrCreate", true));
-    mounts.extend(told.extra_volumes.iter().map(Mount::told));
+    let mounts = with_told(mounts, &told.extra_volumes);
     Pod {
         name: "kube-controller-manager",
         command: command("kube-controller-manager", flags, &told.extra_args),
         cpu: "200m",
         mounts,
         env: told.extra_envs.clone(),
-        probe: own_probe(10257, "/healthz", None),
+        probe: own_probe(&told.extra_args, 10257, "/healthz", None),
         annotation: None,
         patience: patience(settings),
     }
@@ -231,15 +266,15 @@ fn scheduler(settings: &Settings) -> Pod {
         ("kubeconfig", kubeconfig.clone()),
         ("leader-elect", "true".into()),
     ];
-    let mut mounts = vec![Mount::new("kubeconfig", &kubeconfig, "FileOrCreate", true)];
-    mounts.extend(told.extra_volumes.iter().map(Mount::told));
+    let mounts = vec![Mount::new("kubeconfig", &kubeconfig, "FileOrCreate", true)];
+    let mounts = with_told(mounts, &told.extra_volumes);
     Pod {
         name: "kube-scheduler",
         command: command("kube-scheduler", flags, &told.extra_args),
         cpu: "100m",
         mounts,
         env: told.extra_envs.clone(),
-        probe: own_probe(10259, "/livez", Some("/readyz")),
+        probe: own_probe(&told.extra_args, 10259, "/livez", Some("/readyz")),
         annotation: None,
         patience: patience(settings),
     }
@@ -292,7 +327,7 @@ pub fn etcd(settings: &Settings, members: &[String]) -> Value {
             Mount::new("etcd-certs", &settings.pki("etcd"), "DirectoryOrCreate", false),
         ],
         env: local.extra_envs,
-        probe: Probe { host: "127.0.0.1".into(), port: 2381, scheme: "HTTP", live: "/livez", ready: Some("/readyz") },
+        probe: etcd_probe(&local.extra_args),
         annotation: Some((ETCD_URL, client)),
         patience: patience(settings),
     };
@@ -393,5 +428,30 @@ mod tests {
         let volumes = manifest["spec"]["volumes"].as_array().unwrap();
         let of_etcd: Vec<_> = volumes.iter().filter(|volume| volume["name"].as_str().unwrap().starts_with("etcd")).collect();
         assert_eq!((of_etcd.len(), &of_etcd[0]["hostPath"]["path"]), (1, &json!("/srv/etcd")));
+    }
+
+    #[test]
+    fn what_is_told_has_its_consequences() {
+        let flags = Flags { apiserver_advertise_address: Some("192.0.2.5".into()), node_name: Some("one".into()), ..Flags::default() };
+        let mut settings = flags.settings().unwrap();
+        let arg = |name: &str, value: &str| vec![Arg { name: name.into(), value: value.into() }];
+        let volume =
+            HostPathMount { name: "k8s-certs".into(), host_path: "/mine".into(), mount_path: "/pki".into(), ..HostPathMount::default() };
+        settings.cluster.api_server.extra_args = arg("authorization-config", "/a.yaml");
+        settings.cluster.api_server.extra_volumes = vec![volume];
+        settings.cluster.scheduler.extra_args = arg("bind-address", "192.0.2.5");
+        settings.cluster.controller_manager.extra_args = arg("bind-address", "0.0.0.0");
+        settings.cluster.etcd.local.as_mut().unwrap().extra_args = arg("listen-metrics-urls", "http://192.0.2.5:9381,http://127.0.0.1:1");
+        let server = component(&settings, "kube-apiserver", true);
+        assert_eq!(flag(&server, "authorization-mode"), None);
+        let volumes = server["spec"]["volumes"].as_array().unwrap().iter().filter(|volume| volume["name"] == "k8s-certs");
+        assert_eq!(volumes.map(|volume| &volume["hostPath"]["path"]).collect::<Vec<_>>(), ["/mine"]);
+        let asked = |pod: Value| {
+            let get = &pod["spec"]["containers"][0]["livenessProbe"]["httpGet"];
+            format!("{}:{}", get["host"].as_str().unwrap(), get["port"])
+        };
+        assert_eq!(asked(component(&settings, "kube-scheduler", true)), "192.0.2.5:10259");
+        assert_eq!(asked(component(&settings, "kube-controller-manager", true)), "127.0.0.1:10257");
+        assert_eq!(asked(etcd(&settings, &[])), "192.0.2.5:9381");
     }
 }

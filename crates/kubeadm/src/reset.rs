@@ -18,6 +18,8 @@ use crate::root::{KUBELET, MANIFESTS, Root, TEMPORARY, conf, manifest};
 use crate::text::{print, say};
 use crate::{connection, machine, members, service};
 
+const LEAVE: &str = "remove-etcd-member";
+const CLEAN: &str = "cleanup-node";
 const CONFIGS: [&str; 6] = ["admin", "super-admin", "kubelet", "bootstrap-kubelet", "controller-manager", "scheduler"];
 
 #[derive(Debug, clap::Args)]
@@ -85,6 +87,8 @@ struct Reset {
     root: Root,
     program: &'static dyn Program,
     plan: Plan,
+    /// Whether the phase `CLEAN` is to come.
+    cleans: bool,
 }
 
 impl Shared for Reset {}
@@ -93,8 +97,8 @@ impl Shared for Reset {}
 fn phases() -> Vec<Phase<Reset>> {
     vec![
         Phase::one("preflight", "Ask, and check this user", &[], &[], check),
-        Phase::one("remove-etcd-member", "Take this machine out of the cluster's etcd", &[], &[], leave_etcd),
-        Phase::one("cleanup-node", "Stop the kubelet, end its pods and remove the files", &[], &[], clean),
+        Phase::one(LEAVE, "Take this machine out of the cluster's etcd, and remove its data", &[], &[], leave_etcd),
+        Phase::one(CLEAN, "Stop the kubelet, end its pods and remove the files", &[], &[], clean),
     ]
 }
 
@@ -105,8 +109,9 @@ pub fn help() -> String {
 
 pub async fn start(options: Options, program: &'static dyn Program) -> Result<()> {
     let (told, root) = (options.configuration()?, Root::default());
-    let plan = Plan::of(&root, &told)?;
-    let reset = Reset { told, kubeconfig: options.kubeconfig, root, program, plan };
+    let runs = |name: &str| options.words.get(1).map_or_else(|| !told.skip_phases.iter().any(|phase| phase == name), |phase| phase == name);
+    let (plan, cleans) = (Plan::of(&root, &told, runs(LEAVE))?, runs(CLEAN));
+    let reset = Reset { told, kubeconfig: options.kubeconfig, root, program, plan, cleans };
     match options.words.split_first() {
         None => run(&phases(), &reset.told.skip_phases, &reset).await,
         Some((word, phase)) if word == "phase" => run_named(&phases(), phase, &reset).await,
@@ -133,6 +138,11 @@ fn leave_etcd(reset: &Reset) -> BoxFuture<'_, Result<()>> {
             return Ok(());
         }
         members::leave(&reset.root, &reset.kubeconfig, &reset.told.certificates_dir, url).await;
+        // Else it goes when etcd has ended.
+        if let Some(folder) = reset.plan.etcd_data.as_ref().filter(|_| !reset.cleans) {
+            say!("[reset] Deleting the data of etcd: {folder}");
+            remove_folder(&reset.root.at(folder))?;
+        }
         Ok(())
     }
     .boxed()
@@ -200,28 +210,32 @@ struct Plan {
     had_kubelet: bool,
     /// Where other members of etcd reached the one that ran here.
     peer_url: Option<String>,
+    etcd_data: Option<String>,
 }
 
 impl Plan {
-    fn of(root: &Root, told: &ResetConfiguration) -> Result<Self> {
+    /// `leaves_etcd`: who leaves that phase out keeps etcd's data.
+    fn of(root: &Root, told: &ResetConfiguration, leaves_etcd: bool) -> Result<Self> {
         let etcd = root.read(manifest(ETCD))?;
         let had_kubelet = root.has(service::CONFIG) || root.has(service::FLAGS);
         let mut folders = vec![KUBELET.to_owned(), told.certificates_dir.clone()];
         if told.cleanup_tmp_dir {
             folders.push(TEMPORARY.to_owned());
         }
-        let mut peer_url = None;
+        let (mut peer_url, mut etcd_data) = (None, None);
         if let Some(text) = &etcd {
             let pod: Value = yaml::value(text).unwrap_or_default();
-            folders.push(data_dir(&pod).unwrap_or(ETCD_DATA).to_owned());
+            etcd_data = leaves_etcd.then(|| data_dir(&pod).unwrap_or(ETCD_DATA).to_owned());
+            folders.extend(etcd_data.clone());
             peer_url = flag(&pod, "initial-advertise-peer-urls").map(str::to_owned);
         }
         let configs = CONFIGS.iter().map(|name| conf(name));
         // The folder of manifests may have pods of others.
         let manifests = COMPONENTS.iter().chain([&ETCD]).map(|name| manifest(name));
         let files: Vec<String> = configs.chain(manifests).filter(|path| root.has(path)).collect();
-        folders.retain(|path| root.has(path));
-        Ok(Self { folders, files, had_kubelet, peer_url })
+        // Without files of kubeadm's in it, a link there leads to the kubelet of somebody else.
+        folders.retain(|path| root.has(path) && (had_kubelet || path != KUBELET || !root.at(path).is_symlink()));
+        Ok(Self { folders, files, had_kubelet, peer_url, etcd_data })
     }
 
     fn listing(&self) -> String {
@@ -266,6 +280,16 @@ fn remove_logs(root: &Root) -> Result<()> {
 }
 
 fn remove_folder(folder: &Path) -> Result<()> {
+    // A link to another disk stays, and what is behind it goes.
+    if folder.is_symlink() {
+        for entry in std::fs::read_dir(folder).into_iter().flatten() {
+            let entry = entry?;
+            let path = entry.path();
+            let removed = if entry.file_type()?.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+            removed.with_context(|| format!("removing {}", path.display()))?;
+        }
+        return Ok(());
+    }
     // One that is a disk of its own stays, empty.
     let is_emptied = || std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
     match std::fs::remove_dir_all(folder) {
@@ -339,16 +363,30 @@ mod tests {
         root.write(format!("{TEMPORARY}/x/snapshot.db"), "x", 0o600).unwrap();
         let mut told = ResetConfiguration::default();
         told.fill();
-        let plan = Plan::of(&root, &told).unwrap();
+        let plan = Plan::of(&root, &told, true).unwrap();
         assert!(plan.had_kubelet && plan.peer_url.as_deref() == Some("https://a:2380"));
         plan.carry_out(&root).unwrap();
         assert!(ours.iter().all(|path| !root.has(path)) && !root.has("/data/etcd"));
         assert!(theirs.iter().all(|path| root.has(path)) && root.has("/data/mine") && root.has(TEMPORARY));
         // A second time there is nothing to do, but what is asked for now.
-        let again = Plan::of(&root, &told).unwrap();
+        let again = Plan::of(&root, &told, true).unwrap();
         assert!(!again.had_kubelet && again.listing().contains("nothing"));
         again.carry_out(&root).unwrap();
-        Plan::of(&root, &ResetConfiguration { cleanup_tmp_dir: true, ..told }).unwrap().carry_out(&root).unwrap();
+        Plan::of(&root, &ResetConfiguration { cleanup_tmp_dir: true, ..told }, true).unwrap().carry_out(&root).unwrap();
         assert!(!root.has(TEMPORARY));
+    }
+
+    #[test]
+    fn the_data_of_etcd_behind_a_link() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = Root(folder.path().to_owned());
+        root.write("/disk/etcd/member/db", "x", 0o600).unwrap();
+        root.write("/var/lib/other", "x", 0o600).unwrap();
+        std::os::unix::fs::symlink(root.at("/disk/etcd"), root.at(ETCD_DATA)).unwrap();
+        for leaves_etcd in [false, true] {
+            root.write(manifest(ETCD), "spec: {}", 0o600).unwrap();
+            Plan::of(&root, &ResetConfiguration::example(), leaves_etcd).unwrap().carry_out(&root).unwrap();
+            assert_eq!((root.has("/disk/etcd/member"), root.at(ETCD_DATA).is_symlink()), (!leaves_etcd, true));
+        }
     }
 }

@@ -126,14 +126,22 @@ pub fn where_to_look(root: &Root) -> String {
     format!("{}; it ends with:\n{}", root.at(LOG).display(), daemon::tail(&root.at(LOG), 8))
 }
 
+/// `None` where it is told to listen nowhere.
+fn health_address(root: &Root) -> Result<Option<String>> {
+    let config: Value = yaml::value(&root.read(CONFIG)?.unwrap_or_default()).unwrap_or_default();
+    let port = config["healthzPort"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(10248);
+    let host = crate::manifests::reachable(config["healthzBindAddress"].as_str());
+    Ok((port != 0).then(|| crate::machine::join_host_port(&host, port)))
+}
+
 /// Waits until the kubelet says that it is well.
 pub async fn wait(root: &Root, limit: Duration) -> Result<()> {
-    const ADDRESS: &str = "127.0.0.1:10248";
+    let Some(address) = health_address(root)? else { return Ok(()) };
     let shown = base::duration::format(limit);
-    say!("[kubelet-check] Waiting for a healthy kubelet at http://{ADDRESS}/healthz. This can take up to {shown}");
+    say!("[kubelet-check] Waiting for a healthy kubelet at http://{address}/healthz. This can take up to {shown}");
     let started = base::clock::monotonic();
     loop {
-        match is_well(ADDRESS).await {
+        match is_well(&address).await {
             Ok(true) => {
                 say!(
                     "[kubelet-check] The kubelet is healthy after {}",
@@ -241,5 +249,19 @@ mod tests {
         };
         let asks = async { (is_well(&address).await.unwrap(), is_well(&address).await.unwrap()) };
         assert_eq!(futures::future::join(answers, asks).await.1, (true, false));
+    }
+
+    #[test]
+    fn the_kubelet_is_asked_where_it_listens() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = Root(folder.path().to_owned());
+        for (config, expected) in [
+            ("maxPods: 3", Some("127.0.0.1:10248")),
+            ("{healthzBindAddress: '::1', healthzPort: 7}", Some("[::1]:7")),
+            ("healthzPort: 0", None),
+        ] {
+            root.write(CONFIG, config, 0o644).unwrap();
+            assert_eq!(health_address(&root).unwrap().as_deref(), expected);
+        }
     }
 }

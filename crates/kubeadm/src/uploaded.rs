@@ -45,7 +45,7 @@ pub fn configuration(settings: &Settings) -> Result<Vec<Value>> {
 
 /// The ConfigMap kubelet-config and who may read it.
 pub fn kubelet(settings: &Settings) -> Result<Vec<Value>> {
-    let config = components::kubelet(settings.kubelet.as_ref(), &settings.cluster)?;
+    let config = components::kubelets(settings.kubelet.as_ref(), &settings.cluster)?;
     let map = config_map("kube-system", KUBELET, json!({ "kubelet": yaml(&config)? }));
     Ok([&[map][..], &node_reader("kubeadm:kubelet-config", KUBELET)].concat())
 }
@@ -67,6 +67,17 @@ pub async fn cluster_configuration(client: &Client) -> Result<ClusterConfigurati
 pub async fn kubelet_configuration(client: &Client) -> Result<Value> {
     let text = text(client, KUBELET, "kubelet").await?;
     yaml::value(&text).map_err(|error| anyhow!("the ConfigMap kube-system/{KUBELET}: {error}"))
+}
+
+/// The ConfigMap of an add-on; `None` where the cluster does without that.
+pub async fn addon(client: &Client, name: &str) -> Result<Option<ConfigMap>> {
+    let map = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get_opt(name).await;
+    map.with_context(|| format!("failed to get config map kube-system/{name}"))
+}
+
+pub async fn proxy_configuration(client: &Client) -> Result<Option<Value>> {
+    let text = addon(client, "kube-proxy").await?.and_then(|map| map.data?.remove("config.conf"));
+    text.map(|text| yaml::value(&text).map_err(|error| anyhow!("the ConfigMap kube-system/kube-proxy: {error}"))).transpose()
 }
 
 fn cipher(key: &str) -> Result<LessSafeKey> {
@@ -94,14 +105,25 @@ fn decrypt(cipher: &LessSafeKey, data: &[u8]) -> Result<Vec<u8>> {
     Ok(text.to_vec())
 }
 
+/// Name in the Secret, and path; an etcd without TLS has empty ones.
+fn shared(settings: &Settings) -> Vec<(&'static str, String)> {
+    let own = SHARED.iter().filter(|(name, _)| settings.has_local_etcd() || !name.starts_with("etcd"));
+    let mut all: Vec<_> = own.map(|(name, file)| (*name, settings.pki(file))).collect();
+    if let Some(etcd) = settings.cluster.etcd.external.clone() {
+        all.extend([("external-etcd-ca.crt", etcd.ca_file), ("external-etcd.crt", etcd.cert_file), ("external-etcd.key", etcd.key_file)]);
+    }
+    all
+}
+
 /// The Secret with the shared certificates. It goes with `owner`, a token that ends after two hours.
 pub fn certificates(root: &Root, settings: &Settings, key: &str, owner: &Secret) -> Result<Vec<Value>> {
     let cipher = cipher(key)?;
     let mut data = Map::new();
-    for (name, file) in SHARED.iter().filter(|(name, _)| settings.has_local_etcd() || !name.starts_with("etcd")) {
-        let text =
-            root.read(settings.pki(file))?.with_context(|| format!("{} is needed to let other control planes join", settings.pki(file)))?;
-        data.insert((*name).to_owned(), json!(STANDARD.encode(encrypt(&cipher, text.as_bytes())?)));
+    for (name, path) in shared(settings) {
+        // What is not here, as the key of an authority elsewhere, is there without content.
+        let text = if path.is_empty() { None } else { root.read(&path)? };
+        let sealed = text.map(|text| encrypt(&cipher, text.as_bytes())).transpose()?;
+        data.insert(name.to_owned(), json!(STANDARD.encode(sealed.unwrap_or_default())));
     }
     let reference = json!({
         "apiVersion": "v1", "kind": "Secret", "name": owner.metadata.name, "uid": owner.metadata.uid, "blockOwnerDeletion": true, "controller": true,
@@ -135,16 +157,26 @@ pub async fn download(client: &Client, root: &Root, settings: &Settings, key: &s
             "Secret {CERTIFICATES:?} was not found in the \"kube-system\" Namespace. This Secret might have expired. Please, run `kubeadm init phase upload-certs --upload-certs` on a control plane to generate a new one"
         );
     };
+    unpack(secret, root, settings, key)
+}
+
+fn unpack(secret: Secret, root: &Root, settings: &Settings, key: &str) -> Result<()> {
     let (cipher, data) = (cipher(key)?, secret.data.unwrap_or_default());
-    for (name, file) in SHARED.iter().filter(|(name, _)| settings.has_local_etcd() || !name.starts_with("etcd")) {
-        let sealed = data.get(*name).with_context(|| format!("the Secret {CERTIFICATES} has no {name}"))?;
+    for (name, path) in shared(settings) {
+        // Each machine may have a certificate of its own for an etcd of others.
+        if name.starts_with("external") && (path.is_empty() || root.has(&path)) {
+            continue;
+        }
+        let sealed = data.get(name).with_context(|| format!("the Secret {CERTIFICATES} has no {name}"))?;
+        if sealed.0.is_empty() {
+            continue;
+        }
         let text = String::from_utf8(decrypt(&cipher, &sealed.0).with_context(|| format!("{name} of the Secret {CERTIFICATES}"))?)?;
-        let path = settings.pki(file);
         if let Some(present) = root.read(&path)? {
             ensure!(present == text, "{path} is of another cluster: remove it, or run `kubeadm reset` first");
             continue;
         }
-        let mode = if file.ends_with(".key") { pki::files::KEY_MODE } else { pki::files::CERTIFICATE_MODE };
+        let mode = if name.ends_with(".key") { pki::files::KEY_MODE } else { pki::files::CERTIFICATE_MODE };
         root.write(&path, &text, mode)?;
     }
     Ok(())
@@ -192,5 +224,39 @@ mod tests {
         let other = cipher(&"01".repeat(32)).unwrap();
         assert!(decrypt(&other, &sealed).unwrap_err().to_string().contains("not the one"));
         assert!(decrypt(&other, b"short").is_err() && cipher("0011").is_err());
+    }
+
+    #[test]
+    fn an_authority_and_an_etcd_of_others() {
+        use codec::Codec;
+        let folder = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| Root(folder.path().join(name)));
+        let (mut settings, key) = (with_certificates(Path::new("/pki")), random_key());
+        let [ca_file, cert_file, key_file] = ["/e/ca.pem", "/e/own.pem", "/e/own-key.pem"].map(str::to_owned);
+        settings.cluster.etcd.external = Some(crate::config::types::ExternalEtcd { ca_file, cert_file, key_file, endpoints: Vec::new() });
+        let files = ["/pki/ca.crt", "/pki/sa.key", "/e/ca.pem", "/e/own.pem", "/e/own-key.pem"];
+        files.iter().for_each(|path| first.write(path, path, 0o600).unwrap());
+        let mut owner = Secret::default();
+        (owner.metadata.name, owner.metadata.uid) = (Some("a".into()), Some("b".into()));
+        let secret = Secret::decode_value(&certificates(&first, &settings, &key, &owner).unwrap()[0]).unwrap();
+        unpack(secret, &second, &settings, &key).unwrap();
+        assert!(files.iter().all(|path| second.read(path).unwrap().as_deref() == Some(*path)) && !second.has("/pki/ca.key"));
+        let mode = std::os::unix::fs::MetadataExt::mode(&second.at("/e/own-key.pem").metadata().unwrap());
+        assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[tokio::test]
+    async fn kube_proxy_keeps_what_the_cluster_says_of_it() {
+        let answers = tower::service_fn(|request: http::Request<kube::client::Body>| {
+            let (code, answer) = match request.uri().path().ends_with("/kube-proxy") {
+                true => (200, config_map("kube-system", "kube-proxy", json!({ "config.conf": "mode: iptables\n" }))),
+                false => (404, json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound", "code": 404 })),
+            };
+            std::future::ready(http::Response::builder().status(code).body(kube::client::Body::from(answer.to_string().into_bytes())))
+        });
+        let client = Client::new(answers, "default");
+        let told = proxy_configuration(&client).await.unwrap();
+        assert_eq!(components::proxy(told.as_ref(), &ClusterConfiguration::example())["mode"], "iptables");
+        assert!(addon(&client, "coredns").await.unwrap().is_none());
     }
 }

@@ -107,7 +107,12 @@ impl Which {
         if let Some(folder) = &self.cert_dir {
             settings.cluster.certificates_dir.clone_from(folder);
         }
-        settings.complete()?;
+        // Nothing is checked: certificates must be renewed also where another kubeadm made the cluster, and on a machine without a network.
+        settings.fill();
+        let address = &mut settings.init.local_api_endpoint.advertise_address;
+        if address.is_empty() {
+            *address = "127.0.0.1".into();
+        }
         Ok(settings)
     }
 
@@ -184,4 +189,20 @@ fn requests(settings: &Settings, folder: &std::path::Path, configs: &std::path::
         say!("[kubeconfig] Generated key and request for {}.conf", config.name);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_that_another_kubeadm_made() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = folder.path().join("kubeadm.yaml");
+        let text =
+            "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion: v1.35.4\nimageRepository: mirror.test\n";
+        std::fs::write(&config, text).unwrap();
+        let settings = Which { config: Some(config), cert_dir: None, kubeconfig: PathBuf::new() }.settings(None).await.unwrap();
+        assert_eq!(settings.pki("ca.crt"), "/etc/kubernetes/pki/ca.crt");
+    }
 }

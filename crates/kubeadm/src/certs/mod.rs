@@ -171,16 +171,12 @@ pub fn ensure_signed(root: &Root, settings: &Settings, signed: &Signed) -> Resul
         current.check_time(base::clock::now()).with_context(|| format!("{crt}: renew it with `kubeadm certs renew {}`", signed.name))?;
         let ca_pem =
             root.read(format!("{}.crt", settings.pki(signed.ca.stem)))?.with_context(|| format!("{crt} is there without its authority"))?;
-        ensure!(
-            pki::verify::is_signed_by(&current, &Certificate::from_pem(&ca_pem)?),
-            "{crt} was not signed by {} of this cluster: remove it, so that a new one is made",
-            signed.ca.name
-        );
-        ensure!(
-            current.covers(&leaf.dns_names, &leaf.ip_addresses),
-            "{crt} is not for {}: remove it, so that a new one is made",
-            names(&leaf)
-        );
+        pki::verify::check_chain(&pem, &ca_pem, leaf.server, base::clock::now())
+            .with_context(|| format!("{crt} was not signed by {} of this cluster: remove it, so that a new one is made", signed.ca.name))?;
+        let lacking = lacking(&current, &leaf);
+        if !lacking.is_empty() {
+            eprintln!("[certs] WARNING: {crt} is not for {}. Where that matters, remove it, so that a new one is made", lacking.join(" "));
+        }
         say!("[certs] Using existing {} certificate and key on disk", signed.name);
         return Ok(());
     }
@@ -195,8 +191,10 @@ pub fn ensure_signed(root: &Root, settings: &Settings, signed: &Signed) -> Resul
     root.write(&crt, &pem, files::CERTIFICATE_MODE)
 }
 
-fn names(leaf: &Leaf) -> String {
-    leaf.dns_names.iter().cloned().chain(leaf.ip_addresses.iter().map(ToString::to_string)).collect::<Vec<_>>().join(" ")
+/// The names that it should have and has not. Those of the loopback are ours to add: nobody needs them in a certificate that others made.
+fn lacking(current: &Certificate, leaf: &Leaf) -> Vec<String> {
+    let addresses = leaf.ip_addresses.iter().filter(|address| !address.is_loopback()).map(ToString::to_string);
+    leaf.dns_names.iter().filter(|name| *name != "localhost").cloned().chain(addresses).filter(|name| !current.is_for(name)).collect()
 }
 
 /// The pair of keys that signs the tokens of service accounts.
@@ -251,7 +249,9 @@ mod tests {
         assert_eq!(read("apiserver.crt").serial, before);
         let mut moved = settings;
         moved.init.local_api_endpoint.advertise_address = "192.0.2.6".into();
-        assert!(make(&root, &moved).unwrap_err().to_string().contains("is not for"));
+        make(&root, &moved).unwrap();
+        let kept = Certificate::from_pem(&root.read(moved.pki("apiserver.crt")).unwrap().unwrap()).unwrap();
+        assert_eq!(lacking(&kept, &apiserver(&moved).unwrap()), ["192.0.2.6"]);
     }
 
     #[test]
@@ -264,5 +264,24 @@ mod tests {
         root.remove(settings.pki("apiserver.crt")).unwrap();
         let error = format!("{:#}", make(&root, &settings).unwrap_err());
         assert!(error.contains("ca.key are needed"), "{error}");
+    }
+
+    #[test]
+    fn certificates_of_others_are_taken() {
+        let folder = tempfile::tempdir().unwrap();
+        let (root, settings, now) = (Root(folder.path().to_owned()), settings(), base::clock::now());
+        let (former, ca) = (Authority::create("former", now).unwrap(), Authority::create("corporate", now).unwrap());
+        let write = |name: &str, text: &str| root.write(settings.pki(name), text, 0o600).unwrap();
+        // Upstream's has no names of the loopback.
+        let mut leaf = apiserver(&settings).unwrap();
+        leaf.dns_names.retain(|name| name != "localhost");
+        leaf.ip_addresses.retain(|address| !address.is_loopback());
+        let pem = ca.issue(&leaf, now).unwrap().0;
+        write("apiserver.crt", &pem);
+        write("ca.crt", &format!("{}{}", former.certificate_pem, ca.certificate_pem));
+        ensure_signed(&root, &settings, &SIGNED[0]).unwrap();
+        assert!(lacking(&Certificate::from_pem(&pem).unwrap(), &apiserver(&settings).unwrap()).is_empty());
+        write("ca.crt", &former.certificate_pem);
+        assert!(ensure_signed(&root, &settings, &SIGNED[0]).unwrap_err().to_string().contains("was not signed by"));
     }
 }

@@ -134,7 +134,7 @@ pub async fn run(options: Options, program: &dyn Program) -> Result<()> {
         Command::Print { what: Print::ResetDefaults } => print(&to_yaml(&ResetConfiguration::example())?),
         Command::Print { what: Print::UpgradeDefaults } => print(&to_yaml(&UpgradeConfiguration::example())?),
         Command::Validate { config, .. } => {
-            let found = documents::read(&config.context("the --config flag is mandatory")?)?;
+            let found = documents::read_strictly(&config.context("the --config flag is mandatory")?)?;
             check(complete(found)?)?;
             say!("ok");
         }
@@ -190,6 +190,7 @@ fn complete(mut found: Documents) -> Result<Documents> {
     found.upgrade.iter_mut().for_each(UpgradeConfiguration::fill);
     if let Some(init) = &mut found.init {
         init.fill();
+        crate::settings::complete_tokens(&mut init.bootstrap_tokens);
         crate::settings::complete_node(&mut init.node_registration);
         crate::settings::complete_endpoint(&mut init.local_api_endpoint);
     }

@@ -15,6 +15,8 @@ pub const IMAGES: &str = "registry.k8s.io";
 pub const PORT: u16 = 6443;
 /// The kind of keys that are made.
 pub const ALGORITHM: &str = "ECDSA-P256";
+/// Upstream's default, which every file has that began as its `config print init-defaults`.
+pub const USUAL_ALGORITHM: &str = "RSA-2048";
 pub const TOKEN_LIFETIME: Span = Span::seconds(24 * 3600);
 const CA_LIFETIME: Span = Span::seconds(87_600 * 3600);
 const CERTIFICATE_LIFETIME: Span = Span::seconds(8760 * 3600);

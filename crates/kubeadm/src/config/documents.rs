@@ -1,4 +1,4 @@
-//! Reading configuration files: several documents in one, v1beta4 and v1beta3, strict about fields. The configurations of the kubelet and of kube-proxy are
+//! Reading configuration files: several documents in one, v1beta4 and v1beta3. What is not known is warned of. The configurations of the kubelet and of kube-proxy are
 //! kept as they are written.
 
 use std::path::Path;
@@ -35,12 +35,25 @@ pub struct Documents {
     control_plane_timeout: Option<Span>,
     /// For `config migrate`: versions that are read nowhere else are taken, too.
     is_migration: bool,
+    /// For `config validate` and `migrate`: fields and kinds that are not known are errors.
+    is_strict: bool,
+    /// Whether a document of an unknown kind was passed over.
+    has_ignored: bool,
     /// What a migration changed beside the form.
     pub notes: Vec<String>,
 }
 
 pub fn read(path: &Path) -> Result<Documents> {
     parse(&text_of(path)?)
+}
+
+/// For `config validate`.
+pub fn read_strictly(path: &Path) -> Result<Documents> {
+    parse_strictly(&text_of(path)?)
+}
+
+fn parse_strictly(text: &str) -> Result<Documents> {
+    parse_into(Documents { is_strict: true, ..Documents::default() }, text)
 }
 
 /// For `config migrate`.
@@ -61,7 +74,7 @@ pub fn parse(text: &str) -> Result<Documents> {
 }
 
 pub fn parse_old(text: &str) -> Result<Documents> {
-    parse_into(Documents { is_migration: true, ..Documents::default() }, text)
+    parse_into(Documents { is_migration: true, is_strict: true, ..Documents::default() }, text)
 }
 
 fn parse_into(mut found: Documents, text: &str) -> Result<Documents> {
@@ -80,6 +93,9 @@ fn parse_into(mut found: Documents, text: &str) -> Result<Documents> {
         );
         found.take(&version, &kind, value).with_context(|| format!("{kind} ({version})"))?;
     }
+    let has_own =
+        found.init.is_some() || found.cluster.is_some() || found.join.is_some() || found.reset.is_some() || found.upgrade.is_some();
+    ensure!(has_own || !found.has_ignored, "no kind of kubeadm's was found in the YAML file");
     if let Some(time) = found.control_plane_timeout {
         found.init.get_or_insert_default().timeouts.control_plane_component_health_check = Some(time);
     }
@@ -135,16 +151,21 @@ impl Documents {
                     "this version is not read any more; v1beta4 and v1beta3 are, and v1beta2 and v1beta1 by `kubeadm config migrate`. Convert the file with a kubeadm of its own time first"
                 )
             }
+            _ if !self.is_strict => {
+                eprintln!("[config] WARNING: Ignored YAML document with GroupVersionKind {version}, Kind={kind}");
+                self.has_ignored = true;
+                return Ok(());
+            }
             _ => bail!(
                 "no kind {kind:?} is registered for version {version:?}: kubeadm reads its own kinds, KubeletConfiguration and KubeProxyConfiguration"
             ),
         }
         match kind {
-            "InitConfiguration" => once(&mut self.init, decode(&value)?),
-            "ClusterConfiguration" => once(&mut self.cluster, decode(&value)?),
-            "JoinConfiguration" => once(&mut self.join, decode(&value)?),
-            "ResetConfiguration" if version == VERSION => once(&mut self.reset, decode(&value)?),
-            "UpgradeConfiguration" if version == VERSION => once(&mut self.upgrade, decode(&value)?),
+            "InitConfiguration" => once(&mut self.init, decode(value, self.is_strict)?),
+            "ClusterConfiguration" => once(&mut self.cluster, decode(value, self.is_strict)?),
+            "JoinConfiguration" => once(&mut self.join, decode(value, self.is_strict)?),
+            "ResetConfiguration" if version == VERSION => once(&mut self.reset, decode(value, self.is_strict)?),
+            "UpgradeConfiguration" if version == VERSION => once(&mut self.upgrade, decode(value, self.is_strict)?),
             _ => bail!("no kind {kind:?} is registered for version {version:?}"),
         }
     }
@@ -178,11 +199,34 @@ fn without_nulls(value: Value) -> Value {
     }
 }
 
-fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
-    yaml::exactly(value).map_err(|fault| match fault.unknown_field() {
-        Some(place) => anyhow!("strict decoding error: unknown field {place:?}"),
-        None => fault.into(),
-    })
+fn decode<T: DeserializeOwned>(mut value: Value, is_strict: bool) -> Result<T> {
+    loop {
+        match yaml::exactly(&value) {
+            Ok(decoded) => return Ok(decoded),
+            Err(fault) => pass_over(&mut value, fault, is_strict)?,
+        }
+    }
+}
+
+/// Takes out a field that is not known; any other fault is the error.
+fn pass_over(value: &mut Value, fault: yaml::Fault, is_strict: bool) -> Result<()> {
+    let Some(place) = fault.unknown_field() else { return Err(fault.into()) };
+    ensure!(!is_strict && remove(value, place).is_some(), "strict decoding error: unknown field {place:?}");
+    eprintln!("[config] WARNING: {}: strict decoding error: unknown field {place:?}", value["kind"].as_str().unwrap_or_default());
+    Ok(())
+}
+
+/// `place`: as `taints[0].key`. The last name may have dots itself.
+fn remove(value: &mut Value, place: &str) -> Option<Value> {
+    if let Some((index, rest)) = place.strip_prefix('[').and_then(|place| place.split_once("].")) {
+        return remove(value.get_mut(index.parse::<usize>().ok()?)?, rest);
+    }
+    let fields = value.as_object_mut()?;
+    if fields.contains_key(place) {
+        return fields.remove(place);
+    }
+    let (name, rest) = place.split_at(place.find(['.', '['])?);
+    remove(fields.get_mut(name)?, rest.strip_prefix('.').unwrap_or(rest))
 }
 
 /// Fields that v1beta3 does not have, by their place.
@@ -249,7 +293,7 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         let check = |text: &str, wanted: &str| {
-            let error = format!("{:#}", parse(text).unwrap_err());
+            let error = format!("{:#}", parse_strictly(text).unwrap_err());
             assert!(error.contains(wanted), "wanted {wanted}: {error}");
         };
         let cluster = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n";
@@ -273,5 +317,14 @@ mod tests {
         assert!(format!("{:#}", parse(&text.replace("apiServer", "proxy: {}\napiServer")).unwrap_err()).contains("new in v1beta4"));
         let join = "apiVersion: kubeadm.k8s.io/v1beta3\nkind: JoinConfiguration\ndiscovery: {timeout: 7s}\n";
         assert_eq!(parse(join).unwrap().join.unwrap().timeouts.discovery, Some(Span::seconds(7)));
+    }
+
+    #[test]
+    fn what_is_not_known_is_passed_over() {
+        let other = "apiVersion: v1\nkind: Pod\n";
+        let text = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\nmetadata: {name: a}\nnodeRegistration: {name: one, a.b: 1, taints: [{key: k, odd: 1}]}\n";
+        let node = parse(&format!("{text}---\n{other}")).unwrap().init.unwrap().node_registration;
+        assert_eq!((node.name.as_str(), node.taints.unwrap()[0].key.as_str()), ("one", "k"));
+        assert!(parse(other).is_err() && parse_strictly(text).is_err() && parse(&text.replace("name: one", "name: [one]")).is_err());
     }
 }

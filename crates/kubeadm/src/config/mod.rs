@@ -21,6 +21,9 @@ pub const KUBERNETES_VERSION: &str = "v1.36.0";
 /// Fields that upstream writes although they are empty.
 const ALWAYS: &[&str] = &["apiServer", "controllerManager", "dns", "proxy", "scheduler"];
 
+/// Fields that are true where they are left out.
+const TOLD: &[&str] = &["certificateRenewal", "etcdUpgrade"];
+
 /// A document in YAML as upstream writes it: fields in the order of their names, without those that say nothing.
 pub fn to_yaml(document: &impl Serialize) -> Result<String> {
     yaml(&tidy(serde_json::to_value(document)?))
@@ -51,7 +54,9 @@ fn tidy(value: Value) -> Value {
         };
     };
     let mut fields: Vec<(String, Value)> = fields.into_iter().map(|(key, value)| (key, tidy(value))).collect();
-    fields.retain(|(key, value)| !is_empty(value) || ALWAYS.contains(&key.as_str()) || key == "taints");
+    fields.retain(|(key, value)| {
+        !is_empty(value) || ALWAYS.contains(&key.as_str()) || (TOLD.contains(&key.as_str()) && !value.is_null()) || key == "taints"
+    });
     fields.order_by(|a, b| a.0.cmp(&b.0));
     Value::Object(Map::from_iter(fields))
 }
@@ -79,5 +84,12 @@ mod tests {
         assert!(text.starts_with("address: 1.2.3.4\nitems:\n- 1.36.0\n"), "{text}");
         assert!(text.contains("\"1.5\"") || text.contains("'1.5'"), "{text}");
         assert_eq!(serde_saphyr::from_str::<Value>(&text).unwrap(), value);
+    }
+
+    #[test]
+    fn a_no_is_written_where_silence_means_yes() {
+        let mut upgrade = types::UpgradeConfiguration::example();
+        upgrade.apply.etcd_upgrade = Some(false);
+        assert_eq!(documents::parse(&to_yaml(&upgrade).unwrap()).unwrap().upgrade.unwrap().apply.etcd_upgrade, Some(false));
     }
 }

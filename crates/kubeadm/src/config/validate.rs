@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::defaults::{ALGORITHM, IMAGES};
+use super::defaults::{ALGORITHM, IMAGES, USUAL_ALGORITHM};
 use super::types::{
     Arg, BootstrapToken, ClusterConfiguration, Endpoint, InitConfiguration, JoinConfiguration, NodeRegistration, ResetConfiguration,
     Timeouts, UpgradeConfiguration,
@@ -186,7 +186,7 @@ impl Check {
             let why = format!("this program is Kubernetes {KUBERNETES_VERSION}, and its control plane is made of itself");
             self.invalid("kubernetesVersion", &cluster.kubernetes_version, why);
         }
-        if cluster.encryption_algorithm != ALGORITHM {
+        if ![ALGORITHM, USUAL_ALGORITHM].contains(&cluster.encryption_algorithm.as_str()) {
             let why = format!("new keys are {ALGORITHM}; leave the line out, or put keys of your own into {}", cluster.certificates_dir);
             self.invalid("encryptionAlgorithm", &cluster.encryption_algorithm, why);
         }
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn what_would_have_no_effect_is_refused() {
-        assert!(faults(|cluster| cluster.encryption_algorithm = "RSA-2048".into()).contains("ECDSA-P256; leave the line out"));
+        assert!(faults(|cluster| cluster.encryption_algorithm = "RSA-4096".into()).contains("ECDSA-P256; leave the line out"));
         assert!(faults(|cluster| cluster.kubernetes_version = "v1.35.1".into()).contains("this program is Kubernetes v1.36.0"));
         assert!(faults(|cluster| cluster.feature_gates = [("RootlessControlPlane".to_owned(), true)].into()).contains("no feature gates"));
         assert!(faults(|cluster| cluster.networking.pod_subnet = "10.96.3.0/24".into()).contains("overlaps"));

@@ -1,6 +1,7 @@
 //! The cluster that a machine is to join, believed by a token or by a file.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use api::core::v1::Node;
@@ -8,10 +9,30 @@ use client::{Api, Client};
 use pki::Kubeconfig;
 
 use crate::config::JoinConfiguration;
-use crate::discovery::{Advice, Believed, cluster_info, connect, credentials, of_file, url};
+use crate::discovery::{Advice, Believed, Info, cluster_info, connect, credentials, of_file, url};
 use crate::text::say;
+use crate::token::Token;
 
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const ADVICE: Advice = Advice { line: "kubeadm token create --print-join-command", status: "kubectl get --raw /readyz" };
+
+/// Machines are often started all at once: the cluster, or its token, may be yet to come.
+async fn wait_for(url: &str, token: &Token, limit: Duration) -> Result<Info> {
+    let (started, mut told) = (base::clock::monotonic(), String::new());
+    loop {
+        let why = match cluster_info(url, token, ADVICE).await {
+            answer if started.elapsed() > limit => return answer,
+            Ok(info) if info.has_signature() => return Ok(info),
+            Ok(_) => format!("the cluster does not know the token {}...; `{}` there makes a new one", token.id, ADVICE.line),
+            Err(error) => crate::words(&error),
+        };
+        if why != told {
+            eprintln!("[discovery] Trying again for up to {}: {why}", base::duration::format(limit));
+            told = why;
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
 
 pub struct Found {
     pub ca_pem: String,
@@ -22,22 +43,17 @@ pub struct Found {
 
 impl Found {
     pub async fn look(join: &JoinConfiguration) -> Result<Self> {
-        let limit = join.timeouts.discovery.unwrap_or_default().0;
-        tokio::time::timeout(limit, async {
-            match (&join.discovery.bootstrap_token, &join.discovery.file) {
-                (Some(_), _) => Self::by_token(join).await,
-                (None, Some(file)) => Self::by_file(Path::new(&file.kube_config_path), &join.discovery.tls_bootstrap_token).await,
-                (None, None) => bail!("discovery: bootstrapToken or file must be set"),
-            }
-        })
-        .await
-        .with_context(|| format!("no cluster was found within {}", base::duration::format(limit)))?
+        match (&join.discovery.bootstrap_token, &join.discovery.file) {
+            (Some(_), _) => Self::by_token(join).await,
+            (None, Some(file)) => Self::by_file(Path::new(&file.kube_config_path), &join.discovery.tls_bootstrap_token).await,
+            (None, None) => bail!("discovery: bootstrapToken or file must be set"),
+        }
     }
 
     async fn by_token(join: &JoinConfiguration) -> Result<Self> {
         let known = join.discovery.bootstrap_token.clone().unwrap_or_default();
         let (url, token) = (url(&known.api_server_endpoint)?, known.token.parse()?);
-        let info = cluster_info(&url, &token, ADVICE).await?;
+        let info = wait_for(&url, &token, join.timeouts.discovery.unwrap_or_default().0).await?;
         let faults = info.faults(&token, &url, &known.ca_cert_hashes, ADVICE);
         if !faults.is_empty() {
             bail!(
@@ -92,5 +108,21 @@ mod tests {
         assert!(found.check_name("free").await.is_ok() && found.check_name("gone").await.is_ok());
         let told = found.check_name("taken").await.unwrap_err().to_string();
         assert!(told.contains("kubectl delete node taken") && told.contains("--node-name"), "{told}");
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_is_not_there_yet_is_waited_for() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, token) = (format!("https://{}", listener.local_addr().unwrap()), Token::random());
+        let hangs_up = async {
+            loop {
+                drop(listener.accept().await);
+            }
+        };
+        let started = base::clock::monotonic();
+        let Err(error) = (tokio::select! { () = hangs_up => return, found = wait_for(&url, &token, LOOK_AGAIN) => found }) else {
+            panic!("found")
+        };
+        assert!(started.elapsed() >= LOOK_AGAIN && error.to_string().contains("no cluster answers"), "{error}");
     }
 }

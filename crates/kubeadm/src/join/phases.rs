@@ -55,7 +55,8 @@ fn of_plane<'a>(work: &'a Work, phase: impl Future<Output = Result<()>> + Send +
 fn download(work: &Work) -> BoxFuture<'_, Result<()>> {
     of_plane(work, async {
         if work.settings.init.certificate_key.is_empty() {
-            if certs::AUTHORITIES.iter().all(|ca| work.root.has(format!("{}.crt", work.settings.pki(ca.stem)))) {
+            let mut needed = certs::AUTHORITIES.iter().filter(|ca| work.settings.has_local_etcd() || **ca != certs::ETCD_CA);
+            if needed.all(|ca| work.root.has(format!("{}.crt", work.settings.pki(ca.stem)))) {
                 return Ok(());
             }
             bail!(

@@ -10,6 +10,7 @@ use tracing::subscriber::NoSubscriber;
 
 use super::Work;
 use crate::config::types::Span;
+use crate::manifests::listener;
 use crate::text::say;
 use crate::{connection, machine, service};
 
@@ -25,10 +26,12 @@ pub fn wait(work: &Work) -> BoxFuture<'_, Result<()>> {
         service::wait(&work.root, timeouts.kubelet_health_check.unwrap_or_default().0).await?;
         let limit = timeouts.control_plane_component_health_check.unwrap_or_default();
         say!("[control-plane-check] Waiting for healthy control plane components. This can take up to {}", String::from(limit));
+        let cluster = &work.settings.cluster;
+        let url = |(host, port): (String, u16), path: &str| format!("https://{}/{path}", machine::join_host_port(&host, port));
         let components = [
             ("kube-apiserver", format!("https://{}/livez", work.settings.local_endpoint())),
-            ("kube-controller-manager", "https://127.0.0.1:10257/healthz".into()),
-            ("kube-scheduler", "https://127.0.0.1:10259/livez".into()),
+            ("kube-controller-manager", url(listener(&cluster.controller_manager.extra_args, 10257), "healthz")),
+            ("kube-scheduler", url(listener(&cluster.scheduler.extra_args, 10259), "livez")),
         ];
         try_join_all(components.iter().map(|(name, url)| component(work, name, url, limit))).await.map(drop)
     }

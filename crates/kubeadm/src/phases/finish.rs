@@ -1,8 +1,10 @@
 //! Phases that need the API server: what the cluster keeps of itself, the node's role, tokens, add-ons, and the words at the end.
 
 use anyhow::{Context, Result};
+use api::apps::v1::Deployment;
 use api::core::v1::Node;
 use client::Api;
+use codec::Codec;
 use futures::future::{BoxFuture, FutureExt};
 use kube::api::{Patch, PatchParams};
 use pki::{Kubeconfig, files};
@@ -72,26 +74,35 @@ pub fn mark(work: &Work) -> BoxFuture<'_, Result<()>> {
             return Ok(());
         }
         let nodes = Api::<Node>::all(work.client().await?.clone());
-        let limit = work.settings.init.timeouts.kubernetes_api_call.unwrap_or_default().0;
         let started = base::clock::monotonic();
-        // The kubelet makes the node as soon as it reaches the API server.
-        while nodes.get_opt(name).await?.is_none() && started.elapsed() < limit {
-            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        loop {
+            let marked =
+                async { nodes.patch(name, &PatchParams::default(), &Patch::Strategic(&marks(nodes.get(name).await?, &taints))).await };
+            match marked.await {
+                Ok(_) => return Ok(()),
+                // The kubelet makes the node as soon as it reaches the API server, and others write to it, too.
+                Err(_) if started.elapsed() < work.patience() => tokio::time::sleep(std::time::Duration::from_millis(200)).await,
+                Err(error) => {
+                    let (limit, log) = (base::duration::format(work.patience()), service::where_to_look(&work.root));
+                    return Err(error).context(format!("the kubelet has not made the node {name} within {limit}. Look at {log}"));
+                }
+            }
         }
-        let mut patch = json!({ "metadata": { "labels": { ROLE: "", NO_BALANCER: "" } } });
-        if !taints.is_empty() {
-            patch["spec"] = json!({ "taints": taints });
-        }
-        nodes.patch(name, &PatchParams::default(), &Patch::Strategic(&patch)).await.with_context(|| {
-            format!(
-                "the kubelet has not made the node {name} within {}. Look at {}",
-                base::duration::format(limit),
-                service::where_to_look(&work.root)
-            )
-        })?;
-        Ok(())
     }
     .boxed()
+}
+
+/// The patch for a node. Its list of taints is replaced as a whole, so those that it has are in it: a cloud's controller waits for one of them.
+fn marks(node: Node, taints: &[Taint]) -> Value {
+    let mut patch = json!({ "metadata": { "labels": { ROLE: "", NO_BALANCER: "" } } });
+    if !taints.is_empty() {
+        let present = node.spec.and_then(|spec| spec.taints).unwrap_or_default();
+        let others = present.iter().filter(|other| !taints.iter().any(|taint| taint.key == other.key && taint.effect == other.effect));
+        let all: Vec<Value> = taints.iter().map(|taint| json!(taint)).chain(others.map(Codec::encode_value)).collect();
+        patch["spec"] = json!({ "taints": all });
+        patch["metadata"]["resourceVersion"] = json!(node.metadata.resource_version);
+    }
+    patch
 }
 
 pub fn bootstrap_token(work: &Work) -> BoxFuture<'_, Result<()>> {
@@ -145,7 +156,13 @@ pub fn dns(work: &Work) -> BoxFuture<'_, Result<()>> {
         if work.settings.cluster.dns.disabled {
             return Ok(());
         }
-        work.apply(patched(work, addons::dns(&work.settings)?, "Deployment", patches::DNS)?).await?;
+        let mut replicas = None;
+        if !work.dry_run && !work.alone.print_manifest {
+            // Somebody may have scaled it.
+            let present = Api::<Deployment>::namespaced(work.client().await?.clone(), "kube-system").get_opt("coredns").await?;
+            replicas = present.and_then(|present| present.spec?.replicas);
+        }
+        work.apply(patched(work, addons::dns(&work.settings, replicas)?, "Deployment", patches::DNS)?).await?;
         if !work.alone.print_manifest {
             say!("[addons] Applied essential addon: CoreDNS");
         }
@@ -188,4 +205,18 @@ pub fn show_join(work: &Work) -> BoxFuture<'_, Result<()>> {
         Ok(())
     }
     .boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_keeps_the_taints_that_it_has() {
+        let [role, cloud] =
+            [ROLE, "node.cloudprovider.kubernetes.io/uninitialized"].map(|key| json!({ "key": key, "effect": "NoSchedule" }));
+        let node = Node::decode_value(&json!({ "metadata": { "resourceVersion": "7" }, "spec": { "taints": [cloud, role] } })).unwrap();
+        let patch = marks(node, &[Taint { key: ROLE.into(), effect: "NoSchedule".into(), value: String::new() }]);
+        assert_eq!((&patch["spec"]["taints"], &patch["metadata"]["resourceVersion"]), (&json!([role, cloud]), &json!("7")));
+    }
 }

@@ -148,11 +148,16 @@ impl Work {
             }
             let of_all = self.root.conf("super-admin");
             if of_all.is_file() {
-                objects::apply(&connection::connect(&of_all).await?, connection::AGENT, &addons::admins()).await?;
+                objects::apply_within(&connection::connect(&of_all).await?, &addons::admins(), self.patience()).await?;
             }
             connection::connect(&self.root.conf("admin")).await
         };
         self.client.get_or_try_init(make).await
+    }
+
+    /// How long the API may take to do what it is asked for.
+    pub fn patience(&self) -> std::time::Duration {
+        self.settings.init.timeouts.kubernetes_api_call.unwrap_or_default().0
     }
 
     /// Gives the cluster these objects.
@@ -167,7 +172,7 @@ impl Work {
         }
         let client = self.client().await?;
         for object in &wanted {
-            objects::apply(client, connection::AGENT, object).await?;
+            objects::apply_within(client, object, self.patience()).await?;
         }
         Ok(())
     }

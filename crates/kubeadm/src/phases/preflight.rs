@@ -14,6 +14,7 @@ use crate::manifests::{COMPONENTS, ETCD};
 use crate::root::{Root, conf, manifest};
 use crate::text::say;
 
+const SWAP: &str = "Swap";
 const CPUS: usize = 2;
 const MEMORY_MB: u64 = 1700;
 const FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -96,7 +97,7 @@ impl Checks {
     /// `table`: a line for each swap space, below a heading.
     fn swap(&mut self, table: &str, kubelet: Option<&Value>) {
         let allowed = kubelet.is_some_and(|config| config["failSwapOn"] == false);
-        self.unless(table.lines().count() < 2 || allowed, "Swap", || {
+        self.unless(table.lines().count() < 2 || allowed, SWAP, || {
             "swap is on, and the kubelet does not start then: swapoff -a, or give a KubeletConfiguration with failSwapOn: false".into()
         });
     }
@@ -133,8 +134,10 @@ impl Checks {
 
     /// Prints what is ignored; the rest is the error.
     pub fn finish(self, ignored: &[String]) -> Result<(), Failed> {
-        let is_ignored =
-            |fault: &Fault| ignored.iter().any(|name| name.eq_ignore_ascii_case("all") || name.eq_ignore_ascii_case(&fault.name));
+        // The kubelet may be allowed swap in places that are not known here.
+        let is_ignored = |fault: &Fault| {
+            fault.name == SWAP || ignored.iter().any(|name| name.eq_ignore_ascii_case("all") || name.eq_ignore_ascii_case(&fault.name))
+        };
         let (warnings, faults): (Vec<Fault>, Vec<Fault>) = self.0.into_iter().partition(is_ignored);
         warnings.iter().for_each(|fault| eprintln!("\t[WARNING {}]: {}", fault.name, fault.text));
         if faults.is_empty() { Ok(()) } else { Err(Failed(faults)) }
@@ -165,11 +168,16 @@ pub async fn join(work: &Work, is_plane: bool) -> Result<()> {
     checks.node(work).await;
     checks.absent(&work.root, &conf("kubelet"));
     checks.absent(&work.root, &conf("bootstrap-kubelet"));
-    if is_plane {
-        checks.control_plane(work);
-    } else {
+    if !is_plane {
         checks.absent(&work.root, &work.settings.pki("ca.crt"));
     }
+    Ok(checks.finish(&work.ignored)?)
+}
+
+/// Before it joins with a control plane, when the cluster's configuration is known.
+pub fn plane(work: &Work) -> Result<()> {
+    let mut checks = Checks::default();
+    checks.control_plane(work);
     Ok(checks.finish(&work.ignored)?)
 }
 
@@ -198,14 +206,14 @@ mod tests {
     fn all_faults_are_told_but_the_ignored() {
         let checks = || {
             let mut checks = Checks::default();
-            checks.unless(false, "Swap", || "a".into());
+            checks.unless(false, "NumCPU", || "a".into());
             checks.unless(true, "Mem", || "b".into());
             checks.unless(false, "Port-1", || "c".into());
             checks
         };
         let text = checks().finish(&[]).unwrap_err().to_string();
-        assert!(text.contains("\t[ERROR Swap]: a\n\t[ERROR Port-1]: c\n") && !text.contains("Mem"), "{text}");
-        assert!(!checks().finish(&["swap".into()]).unwrap_err().to_string().contains("Swap"));
+        assert!(text.contains("\t[ERROR NumCPU]: a\n\t[ERROR Port-1]: c\n") && !text.contains("Mem"), "{text}");
+        assert!(!checks().finish(&["numcpu".into()]).unwrap_err().to_string().contains("NumCPU"));
         assert!(checks().finish(&["all".into()]).is_ok());
     }
 
@@ -217,12 +225,11 @@ mod tests {
             let mut checks = Checks::default();
             checks.swap(table, kubelet);
             checks.alone(other.map(str::to_owned));
-            checks.finish(&[]).map_err(|failed| failed.to_string())
+            (checks.0.len(), checks.finish(&[]).is_ok())
         };
-        assert!(check("Filename Type Size Used Priority\n", None, None).is_ok() && check(swaps, Some(&allowed), None).is_ok());
-        let told = check(swaps, None, Some("type this")).unwrap_err();
-        assert!(told.contains("[ERROR Swap]: swap is on") && told.contains("swapoff -a"), "{told}");
-        assert!(told.contains("[ERROR OtherCluster]: type this"), "{told}");
+        assert_eq!([check("Filename Type Size Used Priority\n", None, None), check(swaps, Some(&allowed), None)], [(0, true); 2]);
+        assert_eq!(check(swaps, None, None), (1, true), "swap is a warning");
+        assert_eq!(check(swaps, None, Some("type this")), (2, false));
     }
 
     #[test]

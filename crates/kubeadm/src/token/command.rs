@@ -88,10 +88,11 @@ impl Create {
             if self.token.is_some() {
                 bail!("can not mix '--config' with a token on the command line: write it as bootstrapTokens in the file");
             }
-            init.bootstrap_tokens.iter_mut().for_each(BootstrapToken::fill);
             if init.bootstrap_tokens.is_empty() {
-                bail!("{} has no InitConfiguration with bootstrapTokens", path.display());
+                init.bootstrap_tokens.push(BootstrapToken::default());
             }
+            crate::settings::complete_tokens(&mut init.bootstrap_tokens);
+            init.bootstrap_tokens.iter_mut().for_each(BootstrapToken::fill);
             return Ok(init.bootstrap_tokens);
         }
         // `--groups ''` asks for none.

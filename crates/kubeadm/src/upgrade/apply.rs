@@ -17,7 +17,7 @@ use crate::config::{KUBERNETES_VERSION, to_yaml, yaml};
 use crate::image::Program;
 use crate::phases::{Phase, Shared, Thing, Work, finish, listing, preflight, run, run_named};
 use crate::text::{print, say};
-use crate::{components, machine, patches, service};
+use crate::{components, machine, patches, service, uploaded};
 
 #[derive(Debug, clap::Args)]
 pub struct Apply {
@@ -211,11 +211,20 @@ async fn mark_program(work: &Work) -> Result<Patch<serde_json::Value>> {
     Ok(Patch::Strategic(json!({ "spec": { "template": { "metadata": { "annotations": { "oxikube.io/program": program } } } } })))
 }
 
+/// An add-on that was removed stays away: something else does its work.
+async fn is_installed(work: &Work, name: &str) -> Result<bool> {
+    let is_there = uploaded::addon(work.client().await?, name).await?.is_some();
+    if !is_there {
+        say!("[upgrade/addon] Skipping {name}: the cluster has no ConfigMap kube-system/{name}");
+    }
+    Ok(is_there)
+}
+
 /// Of the cluster, so that a control plane does it.
 fn dns(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
     async {
         let work = &upgrade.work;
-        if !is_plane(&work.root) || work.settings.cluster.dns.disabled {
+        if !is_plane(&work.root) || work.settings.cluster.dns.disabled || !is_installed(work, "coredns").await? {
             return Ok(());
         }
         finish::dns(work).await?;
@@ -237,6 +246,9 @@ fn proxy(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
         if !is_plane(&work.root) {
             // Its image has the new program since a moment.
             return restart_proxy(work).await;
+        }
+        if !is_installed(work, "kube-proxy").await? {
+            return Ok(());
         }
         finish::proxy(work).await?;
         if !work.dry_run {

@@ -139,7 +139,9 @@ async fn work(kubeconfig: Option<&Path>, told: &UpgradeStep, timeouts: Timeouts,
     let cluster = uploaded::cluster_configuration(&client).await.context("unable to fetch the kubeadm-config ConfigMap")?;
     let kubelet = Some(uploaded::kubelet_configuration(&client).await?);
     let init = InitConfiguration { timeouts, ..of_machine(&root)? };
-    let settings = Settings { init, cluster, kubelet, proxy: None };
+    // Kubelets may not read it, and only control planes write it.
+    let proxy = if is_plane(&root) { uploaded::proxy_configuration(&client).await? } else { None };
+    let settings = Settings { init, cluster, kubelet, proxy };
     Ok(Work {
         alone: Alone::default(),
         settings,
