@@ -15,7 +15,7 @@ pub fn host(layout: &Layout) -> Result<()> {
             faults.push(format!("{what}: {error:#}"));
         }
     };
-    note("mounts", unmount_below(&layout.data).and_then(|()| unmount_below(&layout.run)));
+    note("mounts", unmount(layout));
     match ::host::LinuxNet::here() {
         Ok(net) => {
             let place = network::agent::Options {
@@ -39,6 +39,11 @@ pub fn host(layout: &Layout) -> Result<()> {
         return Ok(());
     }
     bail!("something stayed behind:\n  - {}", faults.join("\n  - "))
+}
+
+/// What pods and their runtime have mounted. Disks that somebody has given the cluster stay: without them its next start would find empty folders.
+fn unmount(layout: &Layout) -> Result<()> {
+    layout.made().iter().filter(|path| **path != layout.volumes()).try_for_each(|path| unmount_below(path))
 }
 
 /// Removes the pods' tree below `cgroup_root`, and that if it is not the root, on cgroup v1 and v2. What is busy belongs to pods of somebody else and stays.
@@ -79,5 +84,29 @@ fn remove_tree(dir: &Path) -> Result<()> {
             Ok(())
         }
         other => other.with_context(|| format!("removing the cgroup {}", dir.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_of_the_machine_stay_mounted() {
+        if !rustix::process::geteuid().is_root() {
+            return;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let layout = Layout { data: folder.path().join("data"), run: folder.path().join("run"), config: PathBuf::new() };
+        let points = ["data/volumes", "data/containerd", "data/photos", "data/kubelet/pods/a", "run/containerd/b"]
+            .map(|name| folder.path().join(name));
+        for point in &points {
+            std::fs::create_dir_all(point).unwrap();
+            ::host::mounts::mount_tmpfs(point, None).unwrap();
+        }
+        let done = unmount(&layout);
+        let left = points.each_ref().map(|point| ::host::mounts::is_mount_point(point).unwrap());
+        points.iter().for_each(|point| ::host::mounts::unmount(point).unwrap());
+        assert_eq!((done.is_ok(), left), (true, [true, true, true, false, false]));
     }
 }

@@ -147,9 +147,7 @@ async fn mark(admin: Client, node: String) {
 }
 
 pub fn write_state(layout: &Layout, options: &UpOptions) -> Result<()> {
-    let path = layout.state_file();
-    std::fs::create_dir_all(&layout.data).with_context(|| format!("making {}", layout.data.display()))?;
-    std::fs::write(&path, serde_json::to_vec_pretty(options)?).with_context(|| format!("writing {}", path.display()))
+    Ok(crate::layout::write(&layout.state_file(), &serde_json::to_vec_pretty(options)?)?)
 }
 
 /// Flags of the API server that other flags of `up`, or the places of its files, decide.

@@ -140,10 +140,40 @@ fn read_file<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     }
 }
 
+/// The folders that were named may have files of others, which stay.
 fn delete(layout: &Layout) -> Result<()> {
-    for folder in [&layout.data, &layout.run, &layout.pki(), &layout.manifests()] {
-        remove_folder(folder)?;
+    let made = layout.made();
+    if made.iter().any(|path| path.starts_with(&layout.data)) {
+        delete_credentials(layout)?;
+    } else if layout.pki().exists() {
+        say!("{} stays: no cluster has its state in {}, so it may be another one's.", layout.config.display(), layout.data.display());
     }
+    // Both folders may be the same one.
+    made.iter().filter(|path| path.symlink_metadata().is_ok()).try_for_each(|path| remove(path))?;
+    for folder in [&layout.run, &layout.data] {
+        // Only an empty one goes like this, and none that is a disk of its own.
+        if let Err(error) = std::fs::remove_dir(folder) {
+            tracing::debug!(%error, folder = %folder.display(), "it stays");
+        }
+    }
+    Ok(())
+}
+
+/// Nothing is deleted on a disk that is mounted there, nor behind a link.
+fn remove(path: &Path) -> Result<()> {
+    if path.is_symlink() || !path.is_dir() {
+        return std::fs::remove_file(path).with_context(|| format!("removing {}", path.display()));
+    }
+    kubeadm::unmount_below(path)?;
+    if host::mounts::is_mount_point(path)? {
+        host::mounts::unmount(path)?;
+    }
+    remove_folder(path)
+}
+
+fn delete_credentials(layout: &Layout) -> Result<()> {
+    remove_folder(&layout.pki())?;
+    remove_folder(&layout.manifests())?;
     const CONFIGS: &[&str] = &[
         "admin.conf",
         "super-admin.conf",
@@ -172,5 +202,26 @@ fn remove_folder(folder: &Path) -> Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy && is_emptied() => Ok(()),
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error).with_context(|| format!("removing {}", folder.display())),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_cluster_made_is_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let layout = Layout { data: at("data"), run: at("run"), config: at("config") };
+        let ours = ["data/cluster.json", "data/store/log", "data/oxikube.log", "run/oxikube.pid", "config/pki/ca.key", "config/admin.conf"];
+        for name in ours.iter().chain(&["data/photos/a.jpg"]) {
+            layout::write(&at(name), b"x").unwrap();
+        }
+        delete(&Layout { data: at("data/photos"), run: at("none"), ..layout.clone() }).unwrap();
+        assert!(ours.iter().all(|name| at(name).exists()), "no cluster has its state there");
+        delete(&layout).unwrap();
+        assert!(ours.iter().all(|name| !at(name).exists()) && !at("run").exists());
+        assert!(at("data/photos/a.jpg").exists());
     }
 }

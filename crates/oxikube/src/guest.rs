@@ -160,8 +160,7 @@ fn read(layout: &Layout) -> Result<Option<Left>> {
 }
 
 fn write(layout: &Layout, left: &Left) -> Result<()> {
-    let path = layout.guest_file();
-    std::fs::write(&path, serde_json::to_vec_pretty(left)?).with_context(|| format!("writing {}", path.display()))
+    Ok(crate::layout::write(&layout.guest_file(), &serde_json::to_vec_pretty(left)?)?)
 }
 
 #[cfg(test)]

@@ -34,6 +34,11 @@ pub async fn run(options: JoinOptions) -> Result<()> {
         (Some(member), Some(server)) => Some(find_again(member, server, &options).await?),
         (known, _) => known,
     };
+    if let (Some(member), Some(server)) = (&known, &server)
+        && member::has_lapsed(&layout, base::clock::now())
+    {
+        readmit(member, server, &options).await?;
+    }
     if let Some(pid) = daemon::running(&layout.pid_file(), "oxikube")
         && !versions::take_over(&layout, pid).await?
     {
@@ -116,6 +121,22 @@ async fn find_again(mut member: Box<Member>, server: &str, options: &JoinOptions
     member.endpoint = endpoint;
     member.write()?;
     Ok(member)
+}
+
+/// Leaves the token for the next start, which asks for a certificate with it as a new node does.
+async fn readmit(member: &Member, server: &str, options: &JoinOptions) -> Result<()> {
+    let layout = options.node.layout();
+    let found = match discovery::discover(options, server, &member.options.name()).await {
+        Ok(found) => found,
+        Err(faults) => return preflight::tell("this node's certificate has ended, and it gets no other", &faults),
+    };
+    // Not with a token of another cluster.
+    if found.endpoint == member.endpoint && found.ca_pem == pki::files::read_required(&layout.pki().join("ca.crt"))? {
+        say!("This node's certificate has ended: it asks for another one with the token.");
+        found.credentials.write(&layout.bootstrap_conf())?;
+        unit::stop(&layout, Duration::from_secs(15)).await?;
+    }
+    Ok(())
 }
 
 /// A node that has its credentials needs neither the token nor an answer from the cluster.

@@ -10,6 +10,19 @@ pub const DATA: &str = "/var/lib/oxikube";
 /// Where kubelets usually have their folder.
 const KUBELET: &str = "/var/lib/kubelet";
 
+/// All that a cluster makes in the folder of its state, and in that of its sockets. Both may have files of others, too.
+const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containerd.toml containerd.log kubectl servers entering notes guest.json \
+    oxikube.log member.json cluster.json";
+const IN_RUN: &str = "containerd runc containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid";
+
+/// Writes what the next start reads: after a loss of power the file is whole, as it was or as it is to be.
+pub fn write(path: &Path, content: &[u8]) -> pki::Result<()> {
+    if std::fs::read(path).is_ok_and(|known| known == content) {
+        return Ok(());
+    }
+    pki::files::write(path, content, 0o644)
+}
+
 /// The folders of one cluster on this host.
 #[derive(Clone, Debug)]
 pub struct Layout {
@@ -22,6 +35,12 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// The files and folders below `run` and `data` that are the cluster's, of those that are there. What says that there is a cluster is last.
+    pub fn made(&self) -> Vec<PathBuf> {
+        let all = IN_RUN.split(' ').map(|name| self.run.join(name)).chain(IN_DATA.split(' ').map(|name| self.data.join(name)));
+        all.filter(|path| path.symlink_metadata().is_ok()).collect()
+    }
+
     pub fn containerd_socket(&self) -> PathBuf {
         self.run.join("containerd.sock")
     }
@@ -162,5 +181,20 @@ impl Layout {
 
     pub fn manifests(&self) -> PathBuf {
         self.config.join("manifests")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_never_written_over() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, held) = (folder.path().join("data/cluster.json"), folder.path().join("held"));
+        write(&path, b"old").unwrap();
+        std::fs::hard_link(&path, &held).unwrap();
+        write(&path, b"new").unwrap();
+        assert_eq!([path, held].map(|file| std::fs::read_to_string(file).unwrap()), ["new", "old"]);
     }
 }

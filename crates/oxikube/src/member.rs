@@ -26,11 +26,14 @@ pub struct Member {
 
 impl Member {
     pub fn write(&self) -> Result<()> {
-        let path = self.options.layout().member_file();
-        let parent = path.parent().context("a file in a folder")?;
-        std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
-        std::fs::write(&path, serde_json::to_vec_pretty(self)?).with_context(|| format!("writing {}", path.display()))
+        Ok(crate::layout::write(&self.options.layout().member_file(), &serde_json::to_vec_pretty(self)?)?)
     }
+}
+
+/// Whether the node's certificate has ended, as it does on a machine that was off for months. It cannot ask for another one with that.
+pub fn has_lapsed(layout: &Layout, now: jiff::Timestamp) -> bool {
+    let pem = pki::files::read(&layout.kubelet().join("pki/kubelet-client-current.pem")).ok().flatten();
+    pem.and_then(|pem| pki::Certificate::from_pem(&pem).ok()).is_some_and(|own| own.not_after < now)
 }
 
 /// Runs the node until it is told to stop or a part of it fails.
@@ -93,5 +96,20 @@ fn forget_token(layout: &Layout) -> Result<()> {
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error).with_context(|| format!("removing {}", path.display())),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_that_has_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let (layout, now) = (Layout { data: folder.path().into(), run: PathBuf::new(), config: PathBuf::new() }, base::clock::now());
+        assert!(!has_lapsed(&layout, now), "it has none yet");
+        let (pem, key) = pki::authority::self_signed(&pki::Leaf::client("system:node:a", None), 1, now).unwrap();
+        crate::layout::write(&folder.path().join("kubelet/pki/kubelet-client-current.pem"), (pem + &key.to_pem()).as_bytes()).unwrap();
+        assert!(!has_lapsed(&layout, now) && has_lapsed(&layout, now + jiff::SignedDuration::from_hours(25)));
     }
 }

@@ -86,12 +86,14 @@ const KUBELET_PORT: u16 = 10250;
 const WAIT_S: u64 = 120;
 const VERBOSITY: u8 = 1;
 
+/// A flag that has its usual value was not typed.
+fn pick<T: PartialEq>(old: T, new: T, usual: T) -> T {
+    if new == usual { old } else { new }
+}
+
 impl NodeOptions {
     /// With what is told anew; what is not stays as it was.
     pub fn updated(&self, told: &Self) -> Self {
-        fn pick<T: Copy + PartialEq>(old: T, new: T, usual: T) -> T {
-            if new == usual { old } else { new }
-        }
         Self {
             place: told.place.clone(),
             foreground: told.foreground,
@@ -189,6 +191,15 @@ impl Default for UpOptions {
 }
 
 impl UpOptions {
+    /// What the stored objects depend on stays as it was, unless it is told anew.
+    pub fn keep_identity(&mut self, known: &Self) {
+        let usual = Self::default();
+        self.service_cidr = pick(&known.service_cidr, &self.service_cidr, &usual.service_cidr).clone();
+        self.pod_network_cidr = pick(&known.pod_network_cidr, &self.pod_network_cidr, &usual.pod_network_cidr).clone();
+        self.service_dns_domain = pick(&known.service_dns_domain, &self.service_dns_domain, &usual.service_dns_domain).clone();
+        self.node.node_name = self.node.node_name.take().or_else(|| known.node.node_name.clone());
+    }
+
     /// The URL of the API server on this machine.
     pub fn own_url(&self, address: IpAddr) -> String {
         format!("https://{}", SocketAddr::new(address, self.apiserver_bind_port))
@@ -275,5 +286,16 @@ mod tests {
         assert_eq!((again.node_name.as_deref(), again.kubelet_port, again.wait), (Some("a"), 1, 6));
         assert!(again.leaves_network() && !first.updated(&parse("join --network oxikube")).leaves_network());
         assert_eq!(again.node_ip.map(|ips| ips.to_string()).as_deref(), Some("192.0.2.1"));
+    }
+
+    #[test]
+    fn a_cluster_that_starts_again_keeps_its_ranges_and_names() {
+        let up = |line: &str| crate::component::from_flags::<UpOptions>(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap();
+        let known =
+            up("--service-cidr 10.43.0.0/16 --pod-network-cidr 10.42.0.0/16 --service-dns-domain a.test --node-name a --node-ip 192.0.2.1");
+        let mut again = up("--service-dns-domain b.test");
+        again.keep_identity(&known);
+        assert_eq!(again.networking(), Networking { dns_domain: "b.test".into(), ..known.networking() });
+        assert_eq!((again.node.name().as_str(), again.node.node_ip), ("a", None));
     }
 }

@@ -47,11 +47,7 @@ pub fn remember(layout: &Layout, endpoint: &str, servers: &[String]) {
 }
 
 fn write_down(path: &Path, servers: &[String]) {
-    let text = servers.join("\n");
-    if std::fs::read_to_string(path).is_ok_and(|known| known == text) {
-        return;
-    }
-    if let Err(error) = std::fs::write(path, text) {
+    if let Err(error) = crate::layout::write(path, servers.join("\n").as_bytes()) {
         tracing::warn!(file = %path.display(), %error, "the API servers cannot be written down for the next start");
     }
 }

@@ -71,7 +71,7 @@ pub fn start(options: &NodeOptions, command: &[&str]) -> Result<()> {
     let (name, program) = (name(&options.place.data_dir), std::env::current_exe().context("finding this program's own file")?);
     std::fs::create_dir_all(&options.place.data_dir).with_context(|| format!("making {}", options.place.data_dir.display()))?;
     let path = Path::new(FOLDER).join(&name);
-    std::fs::write(&path, text(&program, command, &options.place)).with_context(|| format!("writing {}", path.display()))?;
+    layout::write(&path, text(&program, command, &options.place).as_bytes())?;
     systemctl(&["daemon-reload"])?;
     systemctl(&["enable", "--quiet", &name])?;
     systemctl(&["restart", &name])

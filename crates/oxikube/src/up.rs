@@ -28,8 +28,11 @@ pub async fn run(mut options: UpOptions) -> Result<()> {
         Some(down::State::Cluster(up)) if up.joined.is_none() => {
             if again {
                 options = UpOptions { node: up.node.updated(&options.node), again, ..*up };
-            } else if database::is_shared(&up) {
-                options.store_ports = options.store_ports.kept(up.store_ports)?;
+            } else {
+                options.keep_identity(&up);
+                if database::is_shared(&up) {
+                    options.store_ports = options.store_ports.kept(up.store_ports)?;
+                }
             }
             None
         }

@@ -67,6 +67,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     std::fs::copy(from, &next).with_context(|| format!("copying {} to {}", from.display(), next.display()))?;
     std::fs::set_permissions(&next, std::fs::Permissions::from_mode(0o755))
         .with_context(|| format!("allowing to run {}", next.display()))?;
+    // Else a loss of power could leave an empty file where the program was.
+    std::fs::File::open(&next).and_then(|file| file.sync_all()).with_context(|| format!("syncing {}", next.display()))?;
     std::fs::rename(&next, to).with_context(|| format!("putting {} in its place", to.display()))
 }
 
