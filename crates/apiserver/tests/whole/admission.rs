@@ -204,16 +204,18 @@ async fn pods_keep_to_the_secrets_of_their_account() {
 async fn no_quota_refuses_the_status_of_a_claim() {
     let server = start_in(|_, _| {}).await;
     let (claims, quotas) = ("/api/v1/namespaces/default/persistentvolumeclaims", "/api/v1/namespaces/default/resourcequotas");
-    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let mut spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     server.make(claims, json!({"metadata": {"name": "a"}, "spec": spec})).await;
-    let full = json!({"requests.storage": "1Gi"});
-    server.make(quotas, json!({"metadata": {"name": "q"}, "spec": {"hard": full}})).await;
+    let full = json!({"requests.storage": "0"});
+    let scope = json!({"matchExpressions": [{"scopeName": "VolumeAttributesClass", "operator": "In", "values": ["fast"]}]});
+    server.make(quotas, json!({"metadata": {"name": "q"}, "spec": {"hard": full, "scopeSelector": scope}})).await;
     let tell = async |path: String, status: Value| {
         server.send(Method::PATCH, &path, "application/merge-patch+json", json!({"status": status})).await
     };
     assert_eq!(tell(format!("{quotas}/q/status"), json!({"hard": full, "used": full})).await.0, 200);
     server.page(quotas).await;
+    spec["volumeAttributesClassName"] = "fast".into();
     assert_eq!(post(&server, claims, json!({"metadata": {"name": "b"}, "spec": spec})).await.0, 403);
-    let (code, answer, _) = tell(format!("{claims}/a/status"), json!({"allocatedResources": {"storage": "2Gi"}})).await;
+    let (code, answer, _) = tell(format!("{claims}/a/status"), json!({"currentVolumeAttributesClassName": "fast"})).await;
     assert_eq!(code, 200, "{answer}");
 }
