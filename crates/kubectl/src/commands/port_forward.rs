@@ -1,7 +1,6 @@
 //! `kubectl port-forward`: ports of this machine that lead into a pod.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -107,7 +106,8 @@ fn forward(found: &Found, pod: &Value, text: &str) -> Result<Forward> {
 }
 
 fn container_port(pod: &Value, name: &str) -> Result<i64> {
-    let mut ports = pod.list("spec.containers").iter().flat_map(|container| container.list("ports"));
+    let sidecars = pod.list("spec.initContainers").iter().filter(|container| container["restartPolicy"] == "Always");
+    let mut ports = pod.list("spec.containers").iter().chain(sidecars).flat_map(|container| container.list("ports"));
     let port = ports.find(|port| port["name"] == name);
     Ok(port.ok_or_else(|| anyhow!("Pod '{}' does not have a named port '{name}'", pod.text("metadata.name")))?.number("containerPort"))
 }
@@ -228,12 +228,13 @@ async fn listen(addresses: &[Address], mut forward: Forward) -> Result<Vec<(TcpL
 }
 
 async fn accept(listener: TcpListener, forward: Forward, connection: spdy::Session, lost: mpsc::Sender<()>, tasks: Tasks) {
-    let requests = Arc::new(AtomicU32::new(u32::from(forward.local) << 16));
+    // The other side pairs streams by this number, whichever address they came to.
+    static REQUESTS: AtomicU32 = AtomicU32::new(0);
     let place = format!("port {}", forward.local);
     loop {
         let (socket, _) = ports::taken(&place, || listener.accept()).await;
         say(&format!("Handling connection for {}", forward.local));
-        let (connection, lost, request) = (connection.clone(), lost.clone(), requests.fetch_add(1, Ordering::Relaxed));
+        let (connection, lost, request) = (connection.clone(), lost.clone(), REQUESTS.fetch_add(1, Ordering::Relaxed));
         tasks.spawn("connection", async move {
             if let Err(error) = pass(socket, forward, &connection, request).await {
                 logged('E', "portforward.go:522", &format!("\"Unhandled Error\" err={:?}", error.to_string()));
@@ -250,7 +251,10 @@ async fn pass(socket: TcpStream, forward: Forward, connection: &spdy::Session, r
     let mut errors = connection.open(&headers("error")).await?;
     errors.sender().finish().await?;
     let (sender, mut data) = connection.open(&headers("data")).await?.split();
+    // Small parts of an answer would wait for each other's acknowledgement. A client that has left shows when it is read.
+    drop(socket.set_nodelay(true));
     let (mut reader, mut writer) = socket.into_split();
+    let mut is_finished = false;
     let up = async {
         let mut buffer = bytes::BytesMut::with_capacity(32 * 1024);
         while reader.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
@@ -261,6 +265,7 @@ async fn pass(socket: TcpStream, forward: Forward, connection: &spdy::Session, r
         }
         // A pod that has left needs no end.
         drop(sender.finish().await);
+        is_finished = true;
         std::future::pending::<()>().await
     };
     let down = async {
@@ -274,6 +279,11 @@ async fn pass(socket: TcpStream, forward: Forward, connection: &spdy::Session, r
     tokio::select! {
         () = up => {}
         () = down => {}
+    }
+    // All connections are one stream: what stays unread here would hold up the others.
+    drop((data, reader, writer));
+    if !is_finished {
+        drop(sender.finish().await);
     }
     let mut message = Vec::new();
     while let Some(data) = errors.next().await {
@@ -293,7 +303,8 @@ mod tests {
 
     #[test]
     fn ports_by_number_and_name() {
-        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"ports": [{"name": "web", "containerPort": 8080}]}]}});
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"ports": [{"name": "web", "containerPort": 8080}]}],
+            "initContainers": [{"restartPolicy": "Always", "ports": [{"name": "side", "containerPort": 99}]}]}});
         let service = json!({"metadata": {"name": "s"}, "spec": {"ports": [
             {"name": "http", "port": 80, "targetPort": "web", "protocol": "TCP"}, {"port": 53, "protocol": "UDP"}]}});
         let found = |kind: &str, object: &Value| Found { resource: chosen::core(kind, "", true), object: object.clone() };
@@ -303,6 +314,7 @@ mod tests {
             (&pod_found, "1:web", Ok((1, 8080))),
             (&pod_found, ":web", Ok((0, 8080))),
             (&pod_found, "web", Ok((8080, 8080))),
+            (&pod_found, "side", Ok((99, 99))),
             (&pod_found, "x", Err("Pod 'p' does not have a named port 'x'")),
             (&pod_found, "1:2:3", Ok((1, 1))),
             (&pod_found, "1:0", Err("remote port must be > 0")),
@@ -315,5 +327,22 @@ mod tests {
             let result = forward(found, &pod, text).map_err(|error| error.to_string());
             assert_eq!(result, wanted.map(|(local, remote)| Forward { local, remote }).map_err(str::to_owned), "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_leaves_a_download_holds_up_nobody() {
+        let (tasks, (near, far)) = (Tasks::new(), tokio::io::duplex(64 * 1024));
+        let (connection, (_server, mut opened)) = (spdy::Session::client(near, &tasks), spdy::Session::server(far, &tasks));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        drop(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+        let (socket, _) = listener.accept().await.unwrap();
+        let pod = async {
+            let (errors, mut data) = (opened.recv().await.unwrap(), opened.recv().await.unwrap());
+            data.sender().send(vec![0; 8 << 20].into()).await.unwrap();
+            assert_eq!(data.next().await, None);
+            errors.sender().finish().await.unwrap();
+        };
+        let both = async { tokio::join!(pass(socket, Forward { local: 1, remote: 1 }, &connection, 0), pod).0 };
+        tokio::time::timeout(Duration::from_secs(20), both).await.unwrap().unwrap();
     }
 }

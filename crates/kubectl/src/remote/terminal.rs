@@ -70,8 +70,8 @@ pub async fn interact(session: &Session, remote: &Remote<'_>, keys: Option<Keys>
         drop(tokio::task::spawn_blocking(move || read(&told, keys)));
     }
     let running = async {
-        let (result, is_read) = tokio::join!(remote.run(session, input, printed), print(output));
-        if is_read { result } else { Ok(0) }
+        let (result, written) = tokio::join!(remote.run(session, input, printed), print(output));
+        ended(result, written)
     };
     tokio::select! {
         result = running => result,
@@ -80,8 +80,16 @@ pub async fn interact(session: &Session, remote: &Remote<'_>, keys: Option<Keys>
     }
 }
 
-/// False if whoever read it has left.
-async fn print(mut output: mpsc::Receiver<Output>) -> bool {
+/// A reader that has left is no failure. A full disk is one: what was printed may be a backup.
+fn ended(result: Result<u8>, written: std::io::Result<()>) -> Result<u8> {
+    match written {
+        Ok(()) => result,
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(0),
+        Err(error) => Err(anyhow!("cannot write what the command prints: {error}")),
+    }
+}
+
+async fn print(mut output: mpsc::Receiver<Output>) -> std::io::Result<()> {
     let (mut out, mut errors) = (tokio::io::stdout(), tokio::io::stderr());
     while let Some((channel, data)) = output.recv().await {
         let written = if channel == STDERR {
@@ -89,11 +97,9 @@ async fn print(mut output: mpsc::Receiver<Output>) -> bool {
         } else {
             async { out.write_all(&data).await.and(out.flush().await) }.await
         };
-        if written.is_err() {
-            return false;
-        }
+        written?;
     }
-    true
+    Ok(())
 }
 
 fn read(told: &mpsc::Sender<Input>, mut keys: Option<Keys>) {
@@ -204,5 +210,11 @@ mod tests {
         let mut apart = keys();
         assert_eq!((apart.pass(b"\x10").0.len(), apart.pass(b"\x11").1), (0, true));
         assert_eq!(Keys::parse("ctrl-foo").unwrap_err().to_string(), "could not bind detach keys: Unknown character: 'ctrl-foo'");
+    }
+
+    #[test]
+    fn output_that_is_lost_is_a_failure() {
+        assert!(ended(Ok(0), Err(std::io::ErrorKind::StorageFull.into())).is_err());
+        assert_eq!(ended(Err(anyhow!("cut off")), Err(std::io::ErrorKind::BrokenPipe.into())).unwrap(), 0);
     }
 }

@@ -124,6 +124,8 @@ fn unpack_from(reader: impl Read, to: &Destination) -> Result<()> {
             }
         }
     }
+    // Behind the padding comes the exit code of `tar`.
+    io::copy(&mut archive.into_inner(), &mut io::sink())?;
     Ok(())
 }
 

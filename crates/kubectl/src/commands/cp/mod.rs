@@ -22,6 +22,7 @@ use crate::pauses::Pauses;
 use crate::pods;
 use crate::remote::{self, Remote};
 use crate::session::Session;
+pub use archive::clean;
 
 pub static CP: Command = Command {
     name: "cp",
@@ -151,22 +152,10 @@ impl Side<'_> {
             } else {
                 words(&["sh", "-c", &format!("tar cf - '{quoted}' | tail -c+{}", sent + 1)])
             };
-            let ((_closed, input), (printed, mut output)) = (mpsc::channel(1), mpsc::channel::<Output>(16));
-            let passing = async {
-                while let Some((channel, data)) = output.recv().await {
-                    if channel == STDERR {
-                        write_bytes(&data);
-                        continue;
-                    }
-                    sent += data.len();
-                    if archived.send(data).await.is_err() {
-                        // The rest is only padding, or unpacking has failed and says why.
-                        break;
-                    }
-                }
-            };
+            let ((_closed, input), (printed, output)) = (mpsc::channel(1), mpsc::channel(16));
             let remote = self.remote(&command, false);
-            let (code, ()) = tokio::join!(remote.run(self.session, input, printed), passing);
+            let (code, count) = tokio::join!(remote.run(self.session, input, printed), pass_on(output, &archived));
+            sent += count;
             match code {
                 Ok(code) => return remote::tell(code),
                 Err(_) if archived.is_closed() => return Ok(()),
@@ -179,6 +168,22 @@ impl Side<'_> {
             }
         }
     }
+}
+
+/// Gives back how much of the archive it has passed on. Where unpacking has failed, the end of `output` ends the command.
+async fn pass_on(mut output: mpsc::Receiver<Output>, archived: &mpsc::Sender<bytes::Bytes>) -> usize {
+    let mut count = 0;
+    while let Some((channel, data)) = output.recv().await {
+        if channel == STDERR {
+            write_bytes(&data);
+            continue;
+        }
+        count += data.len();
+        if archived.send(data).await.is_err() {
+            break;
+        }
+    }
+    count
 }
 
 fn words(words: &[&str]) -> Vec<String> {
@@ -201,5 +206,13 @@ mod tests {
         ] {
             assert_eq!(Place::parse(text).ok(), wanted, "{text}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_waits_for_unpacking_that_has_failed() {
+        let ((printed, output), (archived, _)) = (mpsc::channel(16), mpsc::channel(16));
+        let printing = async { while printed.send((stream::websocket::STDOUT, "x".into())).await.is_ok() {} };
+        let both = async { tokio::join!(printing, pass_on(output, &archived)) };
+        assert!(tokio::time::timeout(Duration::from_secs(1), both).await.is_ok());
     }
 }
