@@ -152,7 +152,11 @@ pub fn begin_anew() {
 
 /// Prints an object in a format. `name` is what `-o name` prints; where it is empty the object tells.
 pub fn print(object: &Value, name: &str, format: &Format) -> Result<()> {
-    write(&text(object, name, format)?);
+    let text = text(object, name, format)?;
+    match format {
+        Format::GoTemplate(_) => write_bytes(&template::raw::bytes(&text)),
+        _ => write(&text),
+    }
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::execute::Val;
 use super::printf::printf;
+use super::raw;
 use crate::output::go::{self, Num};
 
 const KNOWN: &[&str] = &[
@@ -131,7 +132,7 @@ fn print(values: &[Val<'_>]) -> String {
 
 fn length(value: Option<&Value>) -> Result<usize, String> {
     match value {
-        Some(Value::String(text)) => Ok(text.len()),
+        Some(Value::String(text)) => Ok(raw::bytes(text).len()),
         Some(Value::Array(items)) => Ok(items.len()),
         Some(Value::Object(fields)) => Ok(fields.len()),
         Some(other) => Err(format!("len of type {}", go::type_name(other))),
@@ -219,7 +220,7 @@ fn decode(text: &str) -> Result<String, String> {
         let at = if let base64::DecodeError::InvalidByte(at, _) = error { at } else { text.len() / 4 * 4 };
         format!("base64 decode failed: illegal base64 data at input byte {at}")
     })?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(raw::text(&bytes))
 }
 
 fn is_equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool, String> {

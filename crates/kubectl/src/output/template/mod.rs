@@ -5,6 +5,7 @@ mod functions;
 mod lex;
 mod parse;
 mod printf;
+pub mod raw;
 
 use std::collections::BTreeMap;
 

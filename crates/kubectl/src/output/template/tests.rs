@@ -98,3 +98,9 @@ fn what_is_nested_too_deep_is_refused() {
     // As large as the program's own stack.
     std::thread::Builder::new().stack_size(8 << 20).spawn(check).unwrap().join().unwrap();
 }
+
+#[test]
+fn decoded_bytes_are_printed_as_they_are() {
+    let printed = print(r#"{{"/u0Aw6mA9I+/vw==" | base64decode | printf "%s"}} {{"/u0=" | base64decode | len}}"#).unwrap();
+    assert_eq!(raw::bytes(&printed), b"\xfe\xed\0\xc3\xa9\x80\xf4\x8f\xbf\xbf 2");
+}
