@@ -125,7 +125,7 @@ pub async fn dispatch(words: Vec<String>) -> Result<()> {
     if let Some((first, words)) = words.split_first().filter(|(first, _)| first.starts_with(complete::HIDDEN)) {
         return complete::run(words, first.ends_with(complete::NO_DESCRIPTIONS)).await;
     }
-    let words = preferences::applied(words)?;
+    let words = preferences::applied(as_help(words))?;
     let (path, command, rest) = find(words.clone());
     if !command.commands.is_empty() && rest.first().is_some_and(|word| !word.starts_with('-')) {
         // Words before a plugin's name would be lost, so there are none.
@@ -153,6 +153,15 @@ pub async fn dispatch(words: Vec<String>) -> Result<()> {
     if heeds_warnings { session::no_warnings() } else { Ok(()) }
 }
 
+/// `help get` is `get --help`.
+fn as_help(mut words: Vec<String>) -> Vec<String> {
+    if words.first().is_some_and(|word| word == "help") {
+        words.remove(0);
+        words.push("--help".to_owned());
+    }
+    words
+}
+
 /// A group of commands without the name of one of them.
 fn group(path: &[&'static Command], name: &str, given: &Given) -> Result<()> {
     let text = help::text(path);
@@ -175,14 +184,14 @@ fn group(path: &[&'static Command], name: &str, given: &Given) -> Result<()> {
 /// The commands from the root to the one that is meant, and the words that are not their names. Flags may stand before a command's name.
 pub fn find(words: Vec<String>) -> (Vec<&'static Command>, &'static Command, Vec<String>) {
     let (mut path, mut command, mut rest) = (vec![ROOT], ROOT, Vec::new());
-    let mut words = words.into_iter();
+    let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
         if command.commands.is_empty() || word == "--" {
             rest.push(word);
             break;
         }
         if word.starts_with('-') {
-            let takes_next = takes_next_word(command, &word);
+            let takes_next = words.peek().is_some_and(|next| takes_next_word(command, &word, next));
             rest.push(word);
             if takes_next {
                 rest.extend(words.next());
@@ -204,13 +213,15 @@ pub fn find(words: Vec<String>) -> (Vec<&'static Command>, &'static Command, Vec
     (path, command, rest)
 }
 
-fn takes_next_word(command: &Command, word: &str) -> bool {
+fn takes_next_word(command: &Command, word: &str, next: &str) -> bool {
     let mut flags = command.own_flags().chain(session::FLAGS);
     let flag = match word.strip_prefix("--") {
         Some(name) => flags.find(|flag| flag.name == name),
         None => flags.find(|flag| flag.short == word.chars().nth(1) && word.chars().count() == 2),
     };
-    flag.is_some_and(|flag| flag.alone.is_none())
+    let has_value = if word.starts_with("--") { word.contains('=') } else { word.len() != 2 };
+    // A flag of a command that is still to come is not known yet.
+    flag.map_or(!has_value && !next.starts_with('-') && command.find(next).is_none(), |flag| flag.alone.is_none())
 }
 
 fn unknown(command: &Command, name: &str, word: &str) -> anyhow::Error {
@@ -253,6 +264,9 @@ mod tests {
         // `apply` has commands of its own, and flags with values.
         let (path, _, rest) = find(words("apply --server-side -f -"));
         assert_eq!((path.len(), rest.join(" ")), (2, "--server-side -f -".to_owned()));
+        for line in ["-o name get pods", "--selector a=b -A get pods", "-oname get pods", "help get"] {
+            assert_eq!(find(as_help(words(line))).1.name, "get", "{line}");
+        }
         assert_eq!((distance("get", "gte"), distance("apply", "aply")), (2, 1));
     }
 }

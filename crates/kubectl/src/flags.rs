@@ -141,7 +141,8 @@ impl Given {
         if name.is_empty() || name.starts_with('-') {
             return Err(FlagError(format!("bad flag syntax: --{word}")));
         }
-        let Some(flag) = self.flags.iter().copied().find(|flag| flag.name == name) else {
+        let dashed = name.replace('_', "-");
+        let Some(flag) = self.flags.iter().copied().find(|flag| flag.name == dashed) else {
             return Err(FlagError(format!("unknown flag: --{name}")));
         };
         let value = match (value, flag.alone) {
@@ -181,7 +182,7 @@ impl Given {
         }
         let values = self.values.entry(flag.name).or_default();
         match flag.takes {
-            Takes::List => values.extend(value.split(',').map(str::to_owned)),
+            Takes::List => values.extend(separated(&value)),
             Takes::Each => values.push(value),
             _ => *values = vec![value],
         }
@@ -228,6 +229,22 @@ impl Given {
     pub fn list(&self, name: &str) -> &[String] {
         self.values.get(name).map_or(&[], Vec::as_slice)
     }
+}
+
+/// A line of CSV: between quotes a comma is part of a value, and two quotes are one.
+fn separated(text: &str) -> Vec<String> {
+    let (mut values, mut value) = (Vec::new(), String::new());
+    let (mut letters, mut is_quoted) = (text.chars().peekable(), false);
+    while let Some(letter) = letters.next() {
+        match letter {
+            '"' if is_quoted && letters.next_if_eq(&'"').is_some() => value.push('"'),
+            '"' if is_quoted || value.is_empty() => is_quoted = !is_quoted,
+            ',' if !is_quoted => values.push(std::mem::take(&mut value)),
+            _ => value.push(letter),
+        }
+    }
+    values.push(value);
+    values
 }
 
 /// What Go's `strconv.ParseBool` takes.
@@ -312,6 +329,8 @@ mod tests {
         assert_eq!((given.text("dry-run"), given.number("tail"), given.time("timeout").as_secs()), ("unchanged", 5, 90));
         assert_eq!((given.list("sort").len(), given.list("env")), (3, &["A=1,2".to_owned()][..]));
         assert_eq!((given.arguments.join(" "), given.before_dashes), ("x y -n z".to_owned(), Some(2)));
+        assert_eq!(read(r#"--sort "a,""b",c"d"#).unwrap().list("sort"), ["a,\"b", "c\"d"]);
+        assert_eq!(read("--dry_run=server").unwrap().text("dry-run"), "server");
         assert!(!read("--stdin=false").unwrap().on("stdin"));
     }
 
