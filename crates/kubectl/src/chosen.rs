@@ -3,10 +3,11 @@
 use anyhow::{Result, anyhow};
 use serde_json::Value;
 
+use crate::failure::is_not_found;
 use crate::fields::Fields;
 use crate::files;
 use crate::flags::Given;
-use crate::objects::NOTHING;
+use crate::objects::{NOTHING, mapped};
 use crate::resources::{Resource, encoded};
 use crate::select::{self, Selectors};
 use crate::session::Session;
@@ -74,7 +75,18 @@ pub fn nodes() -> Resource {
 }
 
 async fn get(session: &Session, resource: &Resource, namespace: &str, name: &str) -> Result<Found> {
-    Ok(Found { resource: resource.clone(), object: session.get(&resource.object_path(namespace, name)).await? })
+    match session.get(&resource.object_path(namespace, select::checked(name)?)).await {
+        Ok(object) => Ok(Found { resource: resource.clone(), object }),
+        Err(error) => Err(missing(session, resource, namespace, error).await),
+    }
+}
+
+/// Why an object could not be had. That its namespace is missing says more than that it is.
+pub async fn missing(session: &Session, resource: &Resource, namespace: &str, error: anyhow::Error) -> anyhow::Error {
+    if !is_not_found(&error) || !resource.is_namespaced || matches!(namespace, "" | "default") {
+        return error;
+    }
+    session.get(&format!("/api/v1/namespaces/{}", encoded(namespace))).await.err().filter(is_not_found).unwrap_or(error)
 }
 
 /// The object that a word names: `web` is one of `kind`, `svc/web` of its own.
@@ -107,10 +119,10 @@ pub async fn matching(session: &Session, resource: &Resource, namespace: &str, s
 pub async fn from_files(session: &Session, given: &Given, chosen: &mut Chosen) -> Result<()> {
     check_alone(given)?;
     for document in files::read(given).await? {
-        let object = document.object;
-        let resource = session.resources().await?.of_kind(object.text("apiVersion"), object.text("kind"))?;
-        let namespace = Some(object.text("metadata.namespace")).filter(|namespace| !namespace.is_empty());
-        chosen.add(get(session, resource, namespace.unwrap_or(&session.namespace), object.text("metadata.name")).await);
+        match mapped(session, document).await {
+            Ok(item) => chosen.add(get(session, &item.resource, &item.namespace, &item.name).await),
+            Err(error) => chosen.errors.push(error),
+        }
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
-//! The kubeconfig files that `kubectl config` shows and changes, as JSON, each entry with the file that it stands in.
+//! The kubeconfig files as JSON, as commands read them and `kubectl config` changes them, each entry with the file that it stands in.
 
+pub mod access;
+pub mod credentials;
 pub mod types;
 
 use std::path::{Path, PathBuf};
@@ -61,7 +63,8 @@ impl Section {
 #[derive(Debug)]
 struct File {
     path: PathBuf,
-    exists: bool,
+    /// What it had when it was read; `None` where there was no such file.
+    bytes: Option<Vec<u8>>,
     content: Value,
     is_changed: bool,
 }
@@ -84,7 +87,7 @@ impl Files {
 
     /// Where new entries go: the first file that exists, else the last.
     fn default(&mut self) -> Option<&mut File> {
-        let index = self.files.iter().position(|file| file.exists).or_else(|| self.files.len().checked_sub(1))?;
+        let index = self.files.iter().position(|file| file.bytes.is_some()).or_else(|| self.files.len().checked_sub(1))?;
         self.files.get_mut(index)
     }
 
@@ -113,6 +116,16 @@ impl Files {
         Some(content)
     }
 
+    /// A path that stands in an entry, made whole.
+    pub fn beside(&self, section: Section, name: &str, path: &str) -> String {
+        self.find(section, name)
+            .map(|(file, _)| file.folder())
+            .unwrap_or_default()
+            .join(path.trim_start_matches("./"))
+            .display()
+            .to_string()
+    }
+
     fn find(&self, section: Section, name: &str) -> Option<(&File, Value)> {
         let file = self.files.iter().find(|file| file.has(section, name))?;
         let entry = file.entries(section).iter().find(|entry| entry["name"] == name)?;
@@ -136,6 +149,15 @@ impl Files {
         };
         file.set(section, name, content);
         Ok(())
+    }
+
+    /// The entry stays in its file.
+    pub fn rename(&mut self, section: Section, old: &str, new: &str) {
+        let content = self.get(section, old);
+        if let Some(file) = self.files.iter_mut().find(|file| file.has(section, old)) {
+            file.set(section, old, None);
+            file.set(section, new, content);
+        }
     }
 
     pub fn current(&self) -> &str {
@@ -173,8 +195,8 @@ impl Files {
     /// All files as one, with paths as they stand there or whole.
     pub fn merged(&self, has_whole_paths: bool) -> Value {
         let mut whole = json!({"current-context": self.current()});
-        if let Some(preferences) = self.field("preferences") {
-            whole["preferences"] = preferences.clone();
+        for field in ["preferences", "extensions"] {
+            whole[field] = self.field(field).cloned().unwrap_or_default();
         }
         for section in Section::ALL {
             let content =
@@ -198,12 +220,12 @@ impl File {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed(open_error(&path.display().to_string(), &error))),
         };
-        let mut content = parse::one(text.as_deref().unwrap_or_default(), Yaml::Old).map_err(failed)?;
+        let mut content = parse::one(&as_utf8(text.as_deref().unwrap_or_default()), Yaml::Old).map_err(failed)?;
         types::check(&content).map_err(failed)?;
         if content.is_null() {
             content = json!({});
         }
-        Ok(Self { exists: text.is_some(), path, content, is_changed: false })
+        Ok(Self { bytes: text, path, content, is_changed: false })
     }
 
     /// Where relative paths begin.
@@ -240,18 +262,46 @@ impl File {
         self.content[section.list()] = entries.into();
     }
 
+    /// One writer at a time, by the lock that Go's clients heed too.
     fn write(&self) -> Result<()> {
         let failed = |error| anyhow!("writing {:?}: {error}", self.path.display());
         if let Some(folder) = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             std::fs::create_dir_all(folder).map_err(failed)?;
         }
+        let lock = format!("{}.lock", self.path.display());
+        let locked = std::fs::File::create_new(&lock);
+        // A file may be ours to change in a folder that is not.
+        if let Some(error) = locked.as_ref().err().filter(|error| error.kind() == std::io::ErrorKind::AlreadyExists) {
+            return Err(anyhow!("{}", open_error(&lock, error)));
+        }
+        let written = self.replace();
+        if locked.is_ok() {
+            std::fs::remove_file(&lock).map_err(failed)?;
+        }
+        written.map_err(failed)
+    }
+
+    fn replace(&self) -> std::io::Result<()> {
+        // What was read while another one wrote may be nothing at all.
+        if std::fs::read(&self.path).ok() != self.bytes {
+            return Err(std::io::Error::other("somebody else has changed it meanwhile; try again"));
+        }
         // It holds keys: others must not read it.
         let mut options = std::fs::OpenOptions::new();
         options.write(true).create(true).truncate(true);
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&self.path).map_err(failed)?;
-        std::io::Write::write_all(&mut file, yaml::text(&normal(&self.content)).as_bytes()).map_err(failed)
+        std::io::Write::write_all(&mut options.open(&self.path)?, yaml::text(&normal(&self.content)).as_bytes())
     }
+}
+
+/// The shells of Windows write UTF-16.
+fn as_utf8(text: &[u8]) -> Vec<u8> {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return text.to_vec(),
+    };
+    String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).into_bytes()
 }
 
 /// As upstream writes kubeconfigs: entries in order, and `null` for a list without any.
@@ -306,5 +356,25 @@ mod tests {
              null\n"
         );
         assert!(!path("no").exists());
+    }
+
+    #[test]
+    fn nothing_of_a_file_is_lost() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        std::fs::write(path("a"), "current-context: ''").unwrap();
+        let text = "\u{feff}current-context: x\ncontexts: [{name: x}]\nextensions: [{name: e}]";
+        std::fs::write(path("b"), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        let load = || Files { files: ["no", "a", "b"].map(|name| File::read(path(name)).unwrap()).into() };
+        let (mut first, mut second) = (load(), load());
+        assert_eq!((first.current(), &first.merged(true)["extensions"]), ("x", &json!([{"name": "e"}])));
+        first.rename(Section::Contexts, "x", "one");
+        second.rename(Section::Contexts, "x", "two");
+        std::fs::write(path("b.lock"), "").unwrap();
+        assert!(first.save().unwrap_err().to_string().ends_with("b.lock: file exists"));
+        std::fs::remove_file(path("b.lock")).unwrap();
+        first.save().unwrap();
+        assert!(second.save().is_err() && !path("b.lock").exists());
+        assert!(load().files[2].has(Section::Contexts, "one"));
     }
 }

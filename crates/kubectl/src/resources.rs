@@ -222,8 +222,20 @@ async fn ask_each(session: &Session, root: &str, answer: &Value, all: &mut Vec<R
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    /// The first answers of a server that has pods and nodes.
+    pub fn discovery() -> [String; 2] {
+        let resources = json!([
+            {"resource": "pods", "responseKind": {"kind": "Pod"}, "scope": "Namespaced", "shortNames": ["po"]},
+            {"resource": "nodes", "responseKind": {"kind": "Node"}, "scope": "Cluster"},
+        ]);
+        [json!([{"versions": [{"version": "v1", "resources": resources}]}]), json!([])]
+            .map(|items| json!({"kind": "APIGroupDiscoveryList", "items": items}).to_string())
+    }
 
     #[test]
     fn words_mean_kinds() {

@@ -20,6 +20,15 @@ pub struct Target {
     pub name: Option<String>,
 }
 
+/// In a path these would mean all objects of the kind, or what they are in.
+pub fn checked(name: &str) -> Result<&str> {
+    match name {
+        "" => Err(anyhow!("resource name may not be empty")),
+        "." | ".." => Err(anyhow!("invalid resource name {name:?}: [may not be '{name}']")),
+        _ => Ok(name),
+    }
+}
+
 /// Reads arguments of the forms above.
 pub async fn targets(session: &Session, arguments: &[String]) -> Result<Vec<Target>> {
     let resources = session.resources().await?;
@@ -38,15 +47,19 @@ pub async fn targets(session: &Session, arguments: &[String]) -> Result<Vec<Targ
             if kind.is_empty() || name.is_empty() {
                 return Err(anyhow!("arguments in resource/name form must have a single resource and name"));
             }
-            targets.push(Target { resource: resources.find(kind)?.clone(), name: Some(name.to_owned()) });
+            targets.push(Target { resource: resources.find(kind)?.clone(), name: Some(checked(name)?.to_owned()) });
         }
         return Ok(targets);
     }
     let Some((kinds, names)) = arguments.split_first() else { return Ok(targets) };
+    names.iter().try_for_each(|name| checked(name).map(drop))?;
     for kind in kinds.split(',') {
         let category = resources.category(kind);
         let found = if category.is_empty() { vec![resources.find(kind)?] } else { category };
         for resource in found {
+            if targets.iter().any(|known| known.resource == *resource) {
+                continue;
+            }
             if names.is_empty() {
                 targets.push(Target { resource: resource.clone(), name: None });
             }
@@ -94,5 +107,21 @@ impl<'a> Selectors<'a> {
             }
             Err(error) => error,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::Script;
+
+    use super::*;
+    use crate::resources::tests::discovery;
+
+    #[tokio::test]
+    async fn no_name_means_more_than_one_object() {
+        let session = Session::scripted(&Script::new(discovery()));
+        let words = async |name: &str| targets(&session, &["pod".to_owned(), name.to_owned()]).await.unwrap_err().to_string();
+        assert_eq!(words("").await, "resource name may not be empty");
+        assert_eq!(words("..").await, "invalid resource name \"..\": [may not be '..']");
     }
 }

@@ -1,32 +1,34 @@
-//! The cluster that a command talks to: from the kubeconfig files and the flags that override them, to requests and their answers.
+//! The cluster that a command talks to: requests and their answers.
 
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use client::Client;
-use client::kube::Config;
 use client::kube::client::Body;
-use client::kube::config::{AuthInfo, Cluster, Context as Named, KubeConfigOptions, Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext};
 use client::kube::core::Status;
+use client::patience::MayBeSilent;
+use futures::future::BoxFuture;
 use http::{Method, Request, Response, header};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tokio::sync::OnceCell;
 
 use crate::commands::{VERSION, platform};
 use crate::failure::Refused;
 use crate::flags::{Flag, Given};
-use crate::output::open_error;
+use crate::kubeconfig::access::{Access, Pod};
+use crate::kubeconfig::credentials::Credentials;
 use crate::preferences;
 use crate::resources::Resources;
 use crate::trace::{self, Trace};
+use crate::watch::Lines;
 
 const JSON: &str = "application/json";
 /// As upstream's client (client-go/rest/request.go).
 const RETRIES: usize = 10;
+const NO_ANSWER: &str = "Unable to connect to the server: net/http: request canceled (Client.Timeout exceeded while awaiting headers)";
 
 /// What every command takes.
 pub const FLAGS: &[Flag] = &[
@@ -57,12 +59,23 @@ pub const FLAGS: &[Flag] = &[
     Flag::number("v", "0", "How much to tell of requests: 6 one line for each, 7 and 8 their headers, 9 answers as well").short('v'),
 ];
 
-/// How often the server has warned.
-static WARNINGS: AtomicUsize = AtomicUsize::new(0);
+/// What the server has warned of.
+static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Says it unless it was said, and whether it did: each part of a list brings the same.
+fn warn(text: String) -> bool {
+    let mut said = WARNINGS.lock();
+    let is_new = !said.contains(&text);
+    if is_new {
+        eprintln!("Warning: {text}");
+        said.push(text);
+    }
+    is_new
+}
 
 /// The end of a command for which warnings are errors.
 pub fn no_warnings() -> Result<()> {
-    match WARNINGS.load(Ordering::Relaxed) {
+    match WARNINGS.lock().len() {
         0 => Ok(()),
         1 => Err(anyhow!("1 warning received")),
         count => Err(anyhow!("{count} warnings received")),
@@ -71,6 +84,7 @@ pub fn no_warnings() -> Result<()> {
 
 pub struct Session {
     client: Client,
+    credentials: Credentials,
     /// The namespace to work in.
     pub namespace: String,
     /// Whether `--namespace` named it.
@@ -84,9 +98,13 @@ pub struct Session {
 
 impl Session {
     pub async fn open(given: &Given) -> Result<Self> {
-        let config = config(given).await?;
+        let mut access = Access::of(given, Pod::around().as_ref())?;
+        if let Some(program) = access.user["exec"]["command"].as_str() {
+            preferences::check_plugin(given, program)?;
+        }
+        let credentials = Credentials::take(&mut access).await?;
+        let config = client::config_of(&access.cluster, &access.user).await.context("the kubeconfig cannot be used")?;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-        let namespace = given.some("namespace").map_or_else(|| config.default_namespace.clone(), str::to_owned);
         let client = client::from_config(config, &agent(), None)?;
         let timeout = given.text("request-timeout");
         let is_time = timeout.parse::<u64>().is_ok() || base::duration::parse(timeout).is_ok();
@@ -98,8 +116,9 @@ impl Session {
         let timeout = Some(given.time("request-timeout")).filter(|time| !time.is_zero());
         let session = Self {
             client,
-            namespace,
-            namespace_is_given: given.has("namespace"),
+            credentials,
+            namespace: access.namespace,
+            namespace_is_given: given.some("namespace").is_some(),
             server,
             timeout,
             verbosity: given.number("v"),
@@ -119,6 +138,7 @@ impl Session {
     pub fn scripted(script: &client::script::Script) -> Self {
         Self {
             client: script.client(),
+            credentials: Credentials::default(),
             namespace: "default".into(),
             namespace_is_given: false,
             server: "https://scripted".into(),
@@ -126,10 +146,6 @@ impl Session {
             verbosity: 0,
             resources: OnceCell::new(),
         }
-    }
-
-    pub fn client(&self) -> &Client {
-        &self.client
     }
 
     /// What the server serves.
@@ -159,14 +175,24 @@ impl Session {
             Ok(body)
         };
         match self.timeout {
-            Some(timeout) => tokio::time::timeout(timeout, answered).await.map_err(|_| {
-                anyhow!("Unable to connect to the server: net/http: request canceled (Client.Timeout exceeded while awaiting headers)")
-            })?,
+            Some(timeout) => tokio::time::timeout(timeout, answered).await.map_err(|_| anyhow!(NO_ANSWER))?,
             None => answered.await,
         }
     }
 
-    /// The same for answers that come bit by bit: logs and watches.
+    /// Logs and watches for people to look at. They may be silent for any time; only `--request-timeout` ends them.
+    pub async fn follow(&self, path: &str, accept: &str) -> Result<Lines> {
+        let request = Request::get(path).header(header::ACCEPT, accept).extension(MayBeSilent);
+        let answer = Box::pin(self.ask(request.body(Body::empty()).with_context(|| format!("{path:?} is no path"))?));
+        let end = self.timeout.map(|timeout| base::clock::monotonic() + timeout);
+        let answer = match end {
+            Some(end) => tokio::time::timeout_at(end, answer).await.map_err(|_| anyhow!(NO_ANSWER))?,
+            None => answer.await,
+        };
+        Ok(Lines::new(answer?.into_body()).until(end))
+    }
+
+    /// As `send`, for answers that come bit by bit.
     pub async fn open_answer(&self, method: Method, path: &str, accept: &str, content_type: &str, body: Bytes) -> Result<Response<Body>> {
         let request = Request::builder().method(method).uri(path).header(header::ACCEPT, accept);
         let request = if body.is_empty() { request } else { request.header(header::CONTENT_TYPE, content_type) };
@@ -179,8 +205,7 @@ impl Session {
         let response = self.insist(request).await?;
         for warning in response.headers().get_all(header::WARNING) {
             if let Some(text) = warning.to_str().ok().and_then(warning_text) {
-                eprintln!("Warning: {text}");
-                WARNINGS.fetch_add(1, Ordering::Relaxed);
+                warn(text);
             }
         }
         if response.status().is_success() || response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
@@ -202,7 +227,7 @@ impl Session {
             let again = body.try_clone().filter(|_| retries < RETRIES).map(|body| Request::from_parts(head.clone(), body));
             request = Request::from_parts(head, body);
             let trace = Trace::of(self.verbosity, &self.server, &request);
-            let response = self.client.send(request).await.map_err(|error| self.unreachable(&error))?;
+            let response = self.pass(request).await?;
             trace.answered(&response);
             let after = response.headers().get(header::RETRY_AFTER).filter(|_| matches!(response.status().as_u16(), 429 | 500..));
             let Some((again, seconds)) = again.zip(after.and_then(|after| after.to_str().ok()?.parse::<u32>().ok())) else {
@@ -212,6 +237,21 @@ impl Session {
             tokio::time::sleep(Duration::from_secs(seconds.into())).await;
             (request, retries) = (again, retries + 1);
         }
+    }
+
+    /// Sends a request once, with the user's credentials unless it has its own, and gives back whatever the answer is.
+    pub fn pass(&self, mut request: Request<Body>) -> BoxFuture<'_, Result<Response<Body>>> {
+        Box::pin(async move {
+            let is_ours = !request.headers().contains_key(header::AUTHORIZATION);
+            if is_ours && let Some(value) = self.credentials.header().await? {
+                request.headers_mut().insert(header::AUTHORIZATION, value);
+            }
+            let response = self.client.send(request).await.map_err(|error| self.unreachable(&error))?;
+            if is_ours && response.status() == http::StatusCode::UNAUTHORIZED {
+                self.credentials.forget().await;
+            }
+            Ok(response)
+        })
     }
 
     fn unreachable(&self, error: &client::kube::Error) -> anyhow::Error {
@@ -285,133 +325,11 @@ fn warning_text(header: &str) -> Option<String> {
     Some(quoted.replace("\\\"", "\"").replace("\\\\", "\\"))
 }
 
-/// The kubeconfig files that count, put together.
-pub fn kubeconfig(given: &Given) -> Result<Kubeconfig> {
-    if let Some(path) = given.some("kubeconfig") {
-        std::fs::metadata(path).map_err(|error| anyhow!("{}", open_error(path, &error).replacen("open", "stat", 1)))?;
-        return Kubeconfig::read_from(path).with_context(|| format!("error loading config file {path:?}"));
-    }
-    if let Some(found) = Kubeconfig::from_env().context("error loading the config files of KUBECONFIG")? {
-        return Ok(found);
-    }
-    let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-    let path = home.join(".kube/config");
-    if !path.exists() {
-        return Ok(Kubeconfig::default());
-    }
-    Kubeconfig::read_from(&path).with_context(|| format!("error loading config file {:?}", path.display()))
-}
-
-async fn config(given: &Given) -> Result<Config> {
-    let mut file = kubeconfig(given)?;
-    let is_empty = file.contexts.is_empty() && file.clusters.is_empty() && !given.has("server");
-    if is_empty && let Ok(config) = Config::incluster() {
-        return Ok(config);
-    }
-    override_by(&mut file, given)?;
-    let user = file.auth_infos.last().and_then(|user| user.auth_info.as_ref());
-    if let Some(program) = user.and_then(|user| user.exec.as_ref()).and_then(|exec| exec.command.as_deref()) {
-        preferences::check_plugin(given, program)?;
-    }
-    let options = KubeConfigOptions { context: Some(OVERRIDDEN.to_owned()), cluster: None, user: None };
-    Config::from_custom_kubeconfig(file, &options).await.context("the kubeconfig cannot be used")
-}
-
-/// The name of the context that the flags make.
-const OVERRIDDEN: &str = "kubectl's command line";
-
-/// Adds a context that is the chosen one with what the flags say.
-fn override_by(file: &mut Kubeconfig, given: &Given) -> Result<()> {
-    let chosen = given.some("context").map(str::to_owned).or_else(|| file.current_context.clone()).filter(|name| !name.is_empty());
-    let context = match &chosen {
-        Some(name) => match file.contexts.iter().find(|context| context.name == *name).and_then(|context| context.context.clone()) {
-            Some(context) => context,
-            None if given.has("context") && given.has("namespace") => return Err(anyhow!("context {name:?} does not exist")),
-            None if given.has("context") => {
-                return Err(anyhow!("Error in configuration: context was not found for specified context: {name}"));
-            }
-            None => Named::default(),
-        },
-        None => Named::default(),
-    };
-    let cluster_name = given.some("cluster").unwrap_or(&context.cluster);
-    let user_name = given.common("user").or(context.user.as_deref()).unwrap_or_default();
-    let mut cluster = file.clusters.iter().find(|cluster| cluster.name == *cluster_name).and_then(|cluster| cluster.cluster.clone());
-    let mut user = file.auth_infos.iter().find(|user| user.name == *user_name).and_then(|user| user.auth_info.clone());
-    if cluster.is_none() && given.has("cluster") {
-        return Err(if given.has("namespace") {
-            anyhow!("cluster {cluster_name:?} does not exist")
-        } else {
-            anyhow!("no server found for cluster {cluster_name:?}")
-        });
-    }
-    if user.is_none() && given.common("user").is_some() {
-        return Err(anyhow!("auth info {user_name:?} does not exist"));
-    }
-    if let Some(wrong) = given.list("as-user-extra").iter().find(|text| !text.contains('=')) {
-        return Err(anyhow!("--as-user-extra must be key=value, not {wrong:?}"));
-    }
-    override_cluster(cluster.get_or_insert_default(), given);
-    override_user(user.get_or_insert_default(), given);
-    file.clusters.push(NamedCluster { name: OVERRIDDEN.to_owned(), cluster, ..NamedCluster::default() });
-    file.auth_infos.push(NamedAuthInfo { name: OVERRIDDEN.to_owned(), auth_info: user, ..NamedAuthInfo::default() });
-    let context = Named { cluster: OVERRIDDEN.to_owned(), user: Some(OVERRIDDEN.to_owned()), ..context };
-    file.contexts.push(NamedContext { name: OVERRIDDEN.to_owned(), context: Some(context), ..NamedContext::default() });
-    Ok(())
-}
-
-fn override_cluster(cluster: &mut Cluster, given: &Given) {
-    if let Some(server) = given.some("server") {
-        cluster.server = Some(if server.contains("://") { server.to_owned() } else { format!("http://{server}") });
-    }
-    cluster.server.get_or_insert_with(|| "http://localhost:8080".to_owned());
-    if let Some(file) = given.some("certificate-authority") {
-        (cluster.certificate_authority, cluster.certificate_authority_data) = (Some(file.to_owned()), None);
-    }
-    if given.has("insecure-skip-tls-verify") {
-        cluster.insecure_skip_tls_verify = Some(given.on("insecure-skip-tls-verify"));
-        (cluster.certificate_authority, cluster.certificate_authority_data) = (None, None);
-    }
-    if let Some(name) = given.some("tls-server-name") {
-        cluster.tls_server_name = Some(name.to_owned());
-    }
-}
-
-fn override_user(user: &mut AuthInfo, given: &Given) {
-    if let Some(token) = given.some("token") {
-        // Other ways to get a token would win over it.
-        (user.token, user.token_file, user.exec, user.auth_provider) = (Some(token.to_owned().into()), None, None, None);
-    }
-    if let Some(file) = given.some("client-certificate") {
-        (user.client_certificate, user.client_certificate_data) = (Some(file.to_owned()), None);
-    }
-    if let Some(file) = given.some("client-key") {
-        (user.client_key, user.client_key_data) = (Some(file.to_owned()), None);
-    }
-    if let Some(name) = given.some("as") {
-        user.impersonate = Some(name.to_owned());
-    }
-    if given.has("as-group") {
-        user.impersonate_groups = Some(given.list("as-group").to_vec());
-    }
-    for (key, value) in given.list("as-user-extra").iter().filter_map(|text| text.split_once('=')) {
-        user.impersonate_user_extra.get_or_insert_default().entry(key.to_owned()).or_default().push(value.to_owned());
-    }
-    if let Some(name) = given.some("username") {
-        user.username = Some(name.to_owned());
-    }
-    if let Some(password) = given.some("password") {
-        user.password = Some(password.to_owned().into());
-    }
-    if let Some(uid) = given.some("as-uid") {
-        user.impersonate_uid = Some(uid.to_owned());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use client::script::{Script, status};
     use serde_json::json;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -432,5 +350,31 @@ mod tests {
         assert_eq!(check(11, 503, Some(1)).await, (false, 11, 10));
         assert_eq!(check(1, 429, None).await, (false, 1, 0));
         assert_eq!(check(1, 409, Some(1)).await, (false, 1, 0));
+    }
+
+    #[tokio::test]
+    async fn only_the_request_timeout_ends_a_silent_watch() {
+        for (timeout, ends) in [("0", false), ("5m", true)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let line = format!("--kubeconfig=/dev/null --server={} --request-timeout={timeout}", listener.local_addr().unwrap());
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let session = Session::open(&Given::read(&words, FLAGS.iter().collect()).unwrap()).await.unwrap();
+            let server = async {
+                let (mut socket, _) = listener.accept().await.unwrap();
+                assert!(socket.read(&mut [0; 1000]).await.unwrap() > 0);
+                socket.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").await.unwrap();
+                socket
+            };
+            let (lines, _socket) = tokio::join!(session.follow("/api/v1/pods?watch=true", JSON), server);
+            tokio::time::pause();
+            let end = tokio::time::timeout(Duration::from_secs(3600), lines.unwrap().event()).await;
+            assert_eq!(end.ok().map(Result::unwrap), ends.then_some(None));
+            tokio::time::resume();
+        }
+    }
+
+    #[test]
+    fn a_warning_is_said_once() {
+        assert_eq!([warn("once".into()), warn("once".into())], [true, false]);
     }
 }

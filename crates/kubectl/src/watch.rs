@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use client::kube::client::Body;
 use client::kube::core::Status;
 use http::Method;
 use http_body_util::BodyExt;
 use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 
 use crate::changes::logged;
 use crate::failure::{Refused, status};
@@ -16,15 +17,42 @@ use crate::fields::Fields;
 use crate::pauses::Pauses;
 use crate::session::Session;
 
+#[derive(Debug, thiserror::Error)]
+#[error("context deadline exceeded (Client.Timeout or context cancellation while reading body)")]
+struct Late;
+
 /// An answer that comes bit by bit, in lines.
 pub struct Lines {
     body: Body,
     buffer: BytesMut,
+    end: Option<Instant>,
 }
 
 impl Lines {
     pub fn new(body: Body) -> Self {
-        Self { body, buffer: BytesMut::new() }
+        Self { body, buffer: BytesMut::new(), end: None }
+    }
+
+    /// Nothing is waited for after that.
+    pub fn until(self, end: Option<Instant>) -> Self {
+        Self { end, ..self }
+    }
+
+    /// The next bytes as they come, for those who want no lines.
+    pub async fn part(&mut self) -> Result<Option<Bytes>> {
+        let frame = match self.end {
+            Some(end) => tokio::time::timeout_at(end, self.body.frame()).await.map_err(|_| Late)?,
+            None => self.body.frame().await,
+        };
+        Ok(frame.transpose().map_err(|_| anyhow!("unexpected EOF"))?.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+
+    /// The next event of a watch. That its time is over is no failure.
+    pub async fn event(&mut self) -> Result<Option<(String, Value)>> {
+        match self.next().await {
+            Err(error) if error.is::<Late>() => Ok(None),
+            line => Ok(line?.and_then(|line| event(&line))),
+        }
     }
 
     /// The next line with its end; the last one may have none.
@@ -35,12 +63,8 @@ impl Lines {
                 return Ok(Some(self.buffer.split_to(looked_at + end + 1).freeze()));
             }
             looked_at = self.buffer.len();
-            match self.body.frame().await {
-                Some(frame) => {
-                    if let Ok(data) = frame.map_err(|_| anyhow!("unexpected EOF"))?.into_data() {
-                        self.buffer.extend_from_slice(data.chunk());
-                    }
-                }
+            match self.part().await? {
+                Some(data) => self.buffer.extend_from_slice(&data),
                 None if self.buffer.is_empty() => return Ok(None),
                 None => return Ok(Some(self.buffer.split().freeze())),
             }

@@ -87,7 +87,9 @@ async fn find(call: &Call, cluster: &Cluster<'_>) -> Result<Chosen> {
     for target in targets(session, &given.arguments).await? {
         match &target.name {
             Some(_) if !selector.is_empty() => return Err(anyhow!("name cannot be provided when a selector is specified")),
-            Some(_) if everywhere => return Err(anyhow!("a resource cannot be retrieved by name across all namespaces")),
+            Some(_) if everywhere && target.resource.is_namespaced => {
+                return Err(anyhow!("a resource cannot be retrieved by name across all namespaces"));
+            }
             Some(name) => chosen.add(chosen::one(session, &target.resource, name).await),
             None => {
                 let namespace = if everywhere { "" } else { &session.namespace };

@@ -1,8 +1,6 @@
 //! `kubectl events`.
 
 use anyhow::{Result, anyhow};
-use bytes::Bytes;
-use http::Method;
 use serde_json::{Value, json};
 
 use crate::command::{Call, Command, Completes};
@@ -15,7 +13,7 @@ use crate::output::{self, Format};
 use crate::resources::encoded;
 use crate::select::ALL_NAMESPACES;
 use crate::session::Session;
-use crate::watch::{Lines, event, refusal};
+use crate::watch::{Lines, refusal};
 
 pub static EVENTS: Command = Command {
     name: "events",
@@ -61,7 +59,8 @@ async fn run(call: Call) -> Result<()> {
     };
     if given.on("watch") {
         query.push("watch=true".to_owned());
-        return watch(session, given, &format!("{path}?{}", query.join("&")), format.as_ref()).await;
+        let mut lines = session.follow(&format!("{path}?{}", query.join("&")), "application/json").await?;
+        return follow(&mut lines, given, format.as_ref()).await;
     }
     let events: Vec<Value> = list(session, given, &path, query).await?.into_iter().filter(|event| is_wanted(given, event)).collect();
     if events.is_empty() {
@@ -106,16 +105,10 @@ async fn list(session: &Session, given: &Given, path: &str, mut query: Vec<Strin
     }
 }
 
-async fn watch(session: &Session, given: &Given, path: &str, format: Option<&Format>) -> Result<()> {
-    let answer = session.open_answer(Method::GET, path, "application/json", "", Bytes::new()).await?;
-    follow(&mut Lines::new(answer.into_body()), given, format).await
-}
-
 /// Prints events until the server has no more to say. That it ended with an error is no failure to upstream, which does not even tell.
 async fn follow(lines: &mut Lines, given: &Given, format: Option<&Format>) -> Result<()> {
     let (mut tabs, mut headers) = (Tabs::table(), headers(given));
-    while let Some(bytes) = lines.next().await? {
-        let Some((happened, object)) = event(&bytes) else { break };
+    while let Some((happened, object)) = lines.event().await? {
         if happened == "ERROR" {
             eprintln!("{}", words(&refusal(object)));
             break;
@@ -157,15 +150,15 @@ fn line(event: &Value, has_namespace: bool) -> String {
         _ => first,
     };
     let object = &event["involvedObject"];
-    let message = Value::from(event["message"].as_str().unwrap_or_default().trim());
+    // All of its lines: the cause often stands in the last.
+    let message = event["message"].as_str().unwrap_or_default().trim().replace('\u{1b}', "^[").replace('\r', "\\r");
     let namespace = if has_namespace { cell(&event["metadata"]["namespace"]) + "\t" } else { String::new() };
     format!(
-        "{namespace}{seen}\t{}\t{}\t{}/{}\t{}\n",
+        "{namespace}{seen}\t{}\t{}\t{}/{}\t{message}\n",
         cell(&event["type"]),
         cell(&event["reason"]),
         cell(&object["kind"]),
-        cell(&object["name"]),
-        cell(&message)
+        cell(&object["name"])
     )
 }
 
@@ -184,5 +177,10 @@ mod tests {
         let given = Given::read(&[], EVENTS.own_flags().collect()).unwrap();
         follow(&mut lines, &given, None).await.unwrap();
         assert_eq!(lines.next().await.unwrap().unwrap(), after);
+    }
+
+    #[test]
+    fn messages_are_whole() {
+        assert!(line(&json!({"message": "failed:\nwhy\u{1b}\n"}), false).ends_with("\tfailed:\nwhy^[\n"));
     }
 }

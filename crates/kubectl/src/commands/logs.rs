@@ -3,11 +3,8 @@
 use std::fmt::Write;
 
 use anyhow::{Result, anyhow};
-use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use http::Method;
-use http_body_util::BodyExt;
 use serde_json::Value;
 
 use crate::chosen::{self, Found};
@@ -214,26 +211,24 @@ async fn copy(session: &Session, source: &Source) -> Result<()> {
     if !source.prefix.is_empty() {
         return copy_lines(session, source).await;
     }
-    let mut body = open(session, source).await?;
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.map_err(|_| anyhow!("unexpected EOF"))?.into_data() {
-            write_bytes(&data);
-        }
+    let mut log = open(session, source).await?;
+    while let Some(data) = log.part().await? {
+        write_bytes(&data);
     }
     Ok(())
 }
 
 /// Whole lines, so that several logs do not break into each other's.
 async fn copy_lines(session: &Session, source: &Source) -> Result<()> {
-    let mut lines = Lines::new(open(session, source).await?);
+    let mut lines = open(session, source).await?;
     while let Some(line) = lines.next().await? {
         write_bytes(&[source.prefix.as_bytes(), &line].concat());
     }
     Ok(())
 }
 
-async fn open(session: &Session, source: &Source) -> Result<client::kube::client::Body> {
-    Ok(session.open_answer(Method::GET, &source.path, "application/json, */*", "", Bytes::new()).await?.into_body())
+async fn open(session: &Session, source: &Source) -> Result<Lines> {
+    session.follow(&source.path, "application/json, */*").await
 }
 
 #[cfg(test)]

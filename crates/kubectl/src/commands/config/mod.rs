@@ -179,14 +179,13 @@ fn rename(call: &Call) -> Result<()> {
     };
     let mut files = Files::load(&call.given)?;
     let path = files.path();
-    let Some(context) = files.get(Section::Contexts, old) else {
+    if files.get(Section::Contexts, old).is_none() {
         return Err(anyhow!("cannot rename the context {old:?}, it's not in {path}"));
-    };
+    }
     if files.get(Section::Contexts, new).is_some() {
         return Err(anyhow!("cannot rename the context {old:?}, the context {new:?} already exists in {path}"));
     }
-    files.set(Section::Contexts, new, Some(context))?;
-    files.set(Section::Contexts, old, None)?;
+    files.rename(Section::Contexts, old, new);
     if files.current() == old {
         files.set_current(new);
     }

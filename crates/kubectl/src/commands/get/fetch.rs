@@ -7,11 +7,13 @@ use http::Method;
 use serde_json::Value;
 
 use super::select;
-use crate::files;
+use crate::command::Call;
+use crate::files::{self, Strictness};
 use crate::flags::Given;
 use crate::resources::{Resource, encoded};
 use crate::select::Selectors;
 use crate::session::Session;
+use crate::{chosen, objects};
 
 pub const AS_TABLE: &str =
     "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
@@ -34,11 +36,13 @@ pub struct Answer {
 impl Answer {
     /// The objects, each with its kind, which lists leave out.
     pub fn objects(mut self) -> Vec<Value> {
-        if self.body["kind"].as_str().is_none_or(|kind| !kind.ends_with("List")) || !self.body["items"].is_array() {
+        if self.body["kind"].as_str().is_none_or(|kind| !kind.ends_with("List") || kind == self.resource.kind)
+            || !self.body["items"].is_array()
+        {
             return vec![self.body];
         }
         let mut items = self.body["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
-        for item in items.iter_mut().filter(|item| item["kind"].is_null()) {
+        for item in items.iter_mut().filter(|item| item.is_object() && item["kind"].is_null()) {
             item["kind"] = self.resource.kind.clone().into();
             item["apiVersion"] = self.resource.api_version().into();
         }
@@ -46,41 +50,33 @@ impl Answer {
     }
 }
 
-/// What files or arguments point to.
-pub async fn wanted(session: &Session, given: &Given) -> Result<Vec<Wanted>> {
+/// What files or arguments point to, and what is wrong with the rest of the files.
+pub async fn wanted(call: &Call) -> Result<(Vec<Wanted>, Vec<anyhow::Error>)> {
+    let (session, given) = (call.session().await?, &call.given);
     let all_namespaces = given.on("all-namespaces");
     if files::are_given(given) {
         if !given.arguments.is_empty() {
             return Err(anyhow!("when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"));
         }
-        return from_files(session, given).await;
+        let picked = objects::selected_from_files(call, Strictness::Plain, given.text("selector")).await?;
+        let wanted =
+            picked.items.into_iter().map(|item| Wanted { resource: item.resource, namespace: item.namespace, name: Some(item.name) });
+        return Ok((wanted.collect(), picked.errors));
     }
     let targets = select::targets(session, &given.arguments).await?;
     if targets.iter().any(|target| target.name.is_some()) {
         if !Selectors::of(given).is_empty() {
             return Err(anyhow!("name cannot be provided when a selector is specified"));
         }
-        if all_namespaces {
+        if all_namespaces && targets.iter().any(|target| target.resource.is_namespaced) {
             return Err(anyhow!("a resource cannot be retrieved by name across all namespaces"));
         }
     } else if given.has("subresource") {
         return Err(anyhow!("subresource cannot be used when bulk resources are specified"));
     }
     let namespace = if all_namespaces { "" } else { &session.namespace };
-    Ok(targets.into_iter().map(|target| Wanted { resource: target.resource, namespace: namespace.to_owned(), name: target.name }).collect())
-}
-
-async fn from_files(session: &Session, given: &Given) -> Result<Vec<Wanted>> {
-    let mut wanted = Vec::new();
-    for document in files::read(given).await? {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let object = &document.object;
-        let resource = session.resources().await?.of_kind(&text(&object["apiVersion"]), &text(&object["kind"]))?.clone();
-        let namespace = Some(text(&object["metadata"]["namespace"])).filter(|namespace| !namespace.is_empty());
-        let namespace = namespace.unwrap_or_else(|| session.namespace.clone());
-        wanted.push(Wanted { resource, namespace, name: Some(text(&object["metadata"]["name"])) });
-    }
-    Ok(wanted)
+    let wanted = targets.into_iter().map(|target| Wanted { resource: target.resource, namespace: namespace.to_owned(), name: target.name });
+    Ok((wanted.collect(), Vec::new()))
 }
 
 /// The answers in the order of what is wanted, a few asked for at a time.
@@ -100,14 +96,17 @@ async fn fetch(session: &Session, path: &str, accept: &str) -> Result<Value> {
 }
 
 pub async fn one(session: &Session, given: &Given, wanted: &Wanted, accept: &str) -> Result<Value> {
-    let mut path = wanted.resource.object_path(&wanted.namespace, wanted.name.as_deref().unwrap_or_default());
+    let mut path = wanted.resource.object_path(&wanted.namespace, select::checked(wanted.name.as_deref().unwrap_or_default())?);
     if let Some(subresource) = given.some("subresource") {
         path = format!("{path}/{subresource}");
     }
     if given.has("sort-by") && accept == AS_TABLE {
         path += "?includeObject=Object";
     }
-    fetch(session, &path, accept).await
+    match fetch(session, &path, accept).await {
+        Err(error) if !given.on("ignore-not-found") => Err(chosen::missing(session, &wanted.resource, &wanted.namespace, error).await),
+        result => result,
+    }
 }
 
 /// A list in parts, unless it is to be sorted.

@@ -5,9 +5,6 @@ mod sort;
 mod watch;
 
 use anyhow::{Result, anyhow};
-use bytes::Bytes;
-use http::Method;
-use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use crate::command::{Call, Command, Completes};
@@ -76,14 +73,15 @@ async fn run(call: Call) -> Result<()> {
         ));
     }
     let session = call.session().await?;
+    let (wanted, mut errors) = fetch::wanted(&call).await?;
     if watches {
-        return watch::run(session, given, format.as_ref()).await;
+        together(errors)?;
+        return watch::run(session, given, wanted, format.as_ref()).await;
     }
     let sort_by = given.some("sort-by");
     let is_table = matches!(format, None | Some(Format::Wide));
-    let wanted = fetch::wanted(session, given).await?;
-    let is_single = matches!(&wanted[..], [one] if one.name.is_some());
-    let (mut answers, mut errors) = (Vec::new(), Vec::new());
+    let is_single = errors.is_empty() && matches!(&wanted[..], [one] if one.name.is_some());
+    let mut answers = Vec::new();
     for result in fetch::all(session, given, wanted, is_table).await {
         match result {
             Ok(answer) => answers.push(answer),
@@ -111,11 +109,9 @@ async fn raw(call: &Call, path: &str) -> Result<()> {
     if !path.starts_with('/') {
         return Err(anyhow!("--raw must be a valid URL path: parse {path:?}: invalid URI for request"));
     }
-    let mut body = call.session().await?.open_answer(Method::GET, path, "*/*", "", Bytes::new()).await?.into_body();
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame?.into_data() {
-            output::write_bytes(&data);
-        }
+    let mut answer = call.session().await?.follow(path, "*/*").await?;
+    while let Some(data) = answer.part().await? {
+        output::write_bytes(&data);
     }
     Ok(())
 }
@@ -137,11 +133,8 @@ fn tables(session: &Session, given: &Given, mut answers: Vec<Answer>, mut errors
         // Of several tables upstream sorts the tables themselves, by fields that they seldom have.
         if answers.len() > 1 {
             sort::objects(&mut answers, path, |answer| &answer.body)?;
-        } else if let Some(answer) = answers.first_mut()
-            && answer.body["rows"].as_array().is_some_and(|rows| rows.len() > 1)
-        {
-            let rows = answer.body["rows"].as_array_mut().map(std::mem::take).unwrap_or_default();
-            answer.body["rows"] = sort::rows(rows, path).into();
+        } else if let Some(answer) = answers.first_mut() {
+            sort::table(&mut answer.body, path);
         }
     }
     let are_mixed = answers.iter().any(|answer| answer.resource != answers[0].resource);
@@ -183,10 +176,10 @@ fn generic(
     format: &Format,
     sort_by: Option<&str>,
 ) -> Result<()> {
-    if (is_single && !errors.is_empty()) || (answers.is_empty() && given.on("ignore-not-found")) {
+    let mut objects: Vec<Value> = answers.into_iter().flat_map(Answer::objects).collect();
+    if (is_single && !errors.is_empty()) || (objects.is_empty() && given.on("ignore-not-found")) {
         return together(errors);
     }
-    let mut objects: Vec<Value> = answers.into_iter().flat_map(Answer::objects).collect();
     let object = if is_single && objects.len() == 1 {
         objects.remove(0)
     } else {
@@ -199,4 +192,48 @@ fn generic(
         errors.push(error);
     }
     together(errors)
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::Script;
+
+    use super::*;
+    use crate::resources::tests::discovery;
+
+    /// What it fails with, and the requests behind those for the server's kinds.
+    async fn get(line: &str, answers: &[Value]) -> (String, Vec<String>) {
+        let script = Script::new(discovery().into_iter().chain(answers.iter().map(Value::to_string)));
+        (0..answers.len()).filter(|index| answers[*index]["code"] == 404).for_each(|index| script.code(index + 2, 404));
+        let error = Call::scripted(&GET, line, &script).await.err().map(|error| error.to_string());
+        (error.unwrap_or_default(), script.requests().split_off(2))
+    }
+
+    #[tokio::test]
+    async fn what_is_asked_for_and_printed() {
+        let none = [json!({"kind": "PodList", "items": []})];
+        // The template would fail if the empty list were printed.
+        let (error, requests) = get("pods,po --ignore-not-found -o jsonpath={.items[1]}", &none).await;
+        assert_eq!((error.as_str(), requests.len()), ("", 1));
+        assert_eq!(get("node a -A -o jsonpath={.x}", &[json!({})]).await, (String::new(), vec!["GET /api/v1/nodes/a".to_owned()]));
+        assert_eq!(get("pod a -A", &[]).await.0, "a resource cannot be retrieved by name across all namespaces");
+    }
+
+    #[tokio::test]
+    async fn files_are_read_as_other_commands_read_them() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "{apiVersion: a/v1, kind: B}\n---\n{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: gone}}";
+        std::fs::write(&file, text).unwrap();
+        let missing = |message: &str| json!({"code": 404, "reason": "NotFound", "message": message});
+        let (error, requests) = get(&format!("-f {}", file.path().display()), &[missing("no pod"), missing("no namespace")]).await;
+        assert!(error.contains("resource mapping not found") && error.contains("no namespace"), "{error}");
+        assert_eq!(requests, ["GET /api/v1/namespaces/gone/pods/a", "GET /api/v1/namespaces/gone"]);
+    }
+
+    #[test]
+    fn an_object_is_no_list_for_its_name() {
+        let body = json!({"kind": "PriceList", "items": [1]});
+        let answer = Answer { resource: crate::chosen::core("PriceList", "pricelists", true), body: body.clone() };
+        assert_eq!(answer.objects(), [body]);
+    }
 }

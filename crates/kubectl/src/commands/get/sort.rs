@@ -6,15 +6,19 @@ use anyhow::{Result, anyhow};
 use api::quantity;
 use serde_json::Value;
 
+use crate::fields::Fields;
 use crate::output::go::{self, Num};
 use crate::output::gosort;
 use crate::output::jsonpath::Template;
 
-/// The rows of a table, which hold their objects. Upstream shows nothing where no object has the field.
-pub fn rows(mut rows: Vec<Value>, path: &str) -> Vec<Value> {
-    match objects(&mut rows, path, |row| &row["object"]) {
-        Ok(()) => rows,
-        Err(_) => Vec::new(),
+/// The rows of a table, which hold their objects, or the items of a list. Upstream shows nothing where no object has the field.
+pub fn table(answer: &mut Value, path: &str) {
+    let (list, object) = if answer["kind"] == "Table" { ("rows", "object") } else { ("items", "") };
+    if let Some(Value::Array(rows)) = answer.get_mut(list)
+        && rows.len() > 1
+        && objects(rows, path, |row| row.at(object)).is_err()
+    {
+        rows.clear();
     }
 }
 
@@ -85,5 +89,12 @@ mod tests {
         }
         let error = objects(&mut vec![json!({}), json!({})], "nope", |item| item).unwrap_err();
         assert_eq!(error.to_string(), "couldn't find any field with path \"{.nope}\" in the list of objects");
+    }
+
+    #[test]
+    fn lists_are_sorted_as_tables_are() {
+        let mut list = json!({"kind": "PodList", "items": [{"a": 2}, {"a": 1}]});
+        table(&mut list, ".a");
+        assert_eq!(list["items"], json!([{"a": 1}, {"a": 2}]));
     }
 }

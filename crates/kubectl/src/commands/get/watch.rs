@@ -1,12 +1,10 @@
 //! `get --watch`: objects as they are, then as they change.
 
 use anyhow::{Result, anyhow};
-use bytes::Bytes;
-use http::Method;
 use serde_json::{Value, json};
 
-use super::fetch::{self, AS_TABLE};
-use super::look;
+use super::fetch::{self, AS_TABLE, Wanted};
+use super::{look, sort};
 use crate::failure::words;
 use crate::flags::Given;
 use crate::output::table::Printer;
@@ -15,13 +13,15 @@ use crate::output::{self, Format, json as gojson};
 use crate::resources::encoded;
 use crate::select::Selectors;
 use crate::session::Session;
-use crate::watch::{Lines, event, refusal};
+use crate::watch::{Lines, refusal};
 
-pub async fn run(session: &Session, given: &Given, format: Option<&Format>) -> Result<()> {
-    if given.has("sort-by") {
+pub async fn run(session: &Session, given: &Given, mut wanted: Vec<Wanted>, format: Option<&Format>) -> Result<()> {
+    let sort_by = given.some("sort-by");
+    if sort_by.is_some() && given.on("watch-only") {
+        eprintln!("warning: --watch-only requested, --sort-by will be ignored");
+    } else if sort_by.is_some() {
         eprintln!("warning: --watch requested, --sort-by will be ignored for watch events received");
     }
-    let mut wanted = fetch::wanted(session, given).await?;
     if wanted.iter().any(|other| other.resource != wanted[0].resource) {
         return Err(anyhow!("you may only specify a single resource type"));
     }
@@ -55,12 +55,15 @@ pub async fn run(session: &Session, given: &Given, format: Option<&Format>) -> R
         query.push(format!("fieldSelector={}", encoded(&format!("metadata.name={name}"))));
     } else {
         for answer in fetch::all(session, given, vec![wanted], format.is_none()).await {
-            let answer = answer?;
+            let mut answer = answer?;
             answer.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").clone_into(&mut version);
             if is_silent {
                 continue;
             }
             if answer.body["kind"] == "Table" {
+                if let Some(path) = sort_by {
+                    sort::table(&mut answer.body, path);
+                }
                 out.print("ADDED", answer.body)?;
             } else {
                 answer.objects().into_iter().try_for_each(|object| out.print("ADDED", object))?;
@@ -68,15 +71,14 @@ pub async fn run(session: &Session, given: &Given, format: Option<&Format>) -> R
         }
     }
     query.extend([format!("resourceVersion={version}"), "watch=true".to_owned()]);
-    let answer = session.open_answer(Method::GET, &format!("{path}?{}", query.join("&")), accept, "", Bytes::new()).await?;
+    let mut lines = session.follow(&format!("{path}?{}", query.join("&")), accept).await?;
     // A watch of one object begins with the object as it is, which has been shown.
-    follow(&mut Lines::new(answer.into_body()), &mut out, name.is_some()).await
+    follow(&mut lines, &mut out, name.is_some()).await
 }
 
 /// Prints what happens, until the server has no more to say. That it ended with an error is no failure to upstream.
 async fn follow(lines: &mut Lines, out: &mut Out<'_>, mut skips: bool) -> Result<()> {
-    while let Some(line) = lines.next().await? {
-        let Some((event, object)) = event(&line) else { break };
+    while let Some((event, object)) = lines.event().await? {
         if event == "ERROR" {
             return out.fail(object);
         }

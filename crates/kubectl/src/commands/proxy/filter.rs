@@ -3,6 +3,7 @@
 use anyhow::Result;
 use regex::Regex;
 
+use crate::commands::cp::clean;
 use crate::flags::Given;
 
 pub struct Filter {
@@ -28,9 +29,10 @@ impl Filter {
 
     pub fn accepts(&self, method: &str, path: &str, host: &str) -> bool {
         let is = |patterns: &[Regex], text: &str| patterns.iter().any(|pattern| pattern.is_match(text));
-        !is(&self.reject_paths, path)
+        // Servers read `//api/x/../v1` as `/api/v1`.
+        let shortest = clean(path) + if path.len() > 1 && path.ends_with('/') { "/" } else { "" };
+        [path, &shortest].iter().all(|path| !is(&self.reject_paths, path) && is(&self.accept_paths, path))
             && !is(&self.reject_methods, method)
-            && is(&self.accept_paths, path)
             && is(&self.accept_hosts, without_port(host))
     }
 }
@@ -61,6 +63,8 @@ mod tests {
             ("GET", "/api/v1/pods", "[::1]", true),
             ("GET", "/api/v1/pods", "evil.example:8001", false),
             ("POST", "/api/v1/namespaces/a/pods/b/exec", "localhost", false),
+            ("POST", "//api/v1/namespaces/a/pods/b/exec", "localhost", false),
+            ("POST", "/x/../api/v1/namespaces/a/pods/b/attach", "localhost", false),
             ("POST", "/api/v1/namespaces/a/pods/b/portforward", "localhost", true),
         ] {
             assert_eq!(usual.accepts(method, path, host), wanted, "{path} {host}");

@@ -25,6 +25,7 @@ use crate::command::{Call, Command, Completes};
 use crate::flags::Flag;
 use crate::output::say;
 use crate::ports;
+use crate::session::Session;
 
 pub static PROXY: Command = Command {
     name: "proxy",
@@ -43,6 +44,7 @@ const FLAGS: &[Flag] = &[
     Flag::text("accept-paths", "Patterns of paths that are served").default("^.*"),
     Flag::text("address", "The address to serve on").default("127.0.0.1"),
     Flag::text("api-prefix", "The path that the API is under").default("/"),
+    Flag::switch("append-server-path", "For the sake of scripts: a path in the server's address is always put before those of requests"),
     Flag::switch("disable-filter", "Serve every request, also those of web pages that you look at"),
     Flag::time("keepalive", "0s", "How often to check that a silent connection still stands; zero for never"),
     Flag::number("port", "8001", "The port; 0 is any free one").short('p'),
@@ -58,7 +60,7 @@ const FLAGS: &[Flag] = &[
 const LONGEST_KEEPALIVE: Duration = Duration::from_secs(32_767);
 
 struct Proxy {
-    client: client::Client,
+    session: Session,
     filter: Option<Filter>,
     prefix: String,
     files: Option<(String, String)>,
@@ -72,7 +74,7 @@ async fn run(call: Call) -> Result<()> {
     }
     let slashed = |text: &str| if text.ends_with('/') { text.to_owned() } else { format!("{text}/") };
     let proxy = Arc::new(Proxy {
-        client: call.session().await?.client().clone(),
+        session: Session::open(given).await?,
         filter: if given.on("disable-filter") { None } else { Some(Filter::new(given)?) },
         prefix: slashed(given.text("api-prefix")),
         files: given.some("www").map(|folder| (slashed(given.text("www-prefix")), folder.to_owned())),
@@ -90,14 +92,14 @@ async fn run(call: Call) -> Result<()> {
         }
     }
     let port = u16::try_from(port).map_err(|_| anyhow!("listen tcp: address {port}: invalid port"))?;
-    let address = given.text("address");
+    let address = given.some("address").unwrap_or("[::]");
     let listener = TcpListener::bind((address.trim_matches(['[', ']']), port)).await;
     let listener = listener.map_err(|error| anyhow!("listen tcp {address}:{port}: bind: {}", crate::files::reason(&error)))?;
     let place = listener.local_addr()?.to_string();
     say(&format!("Starting to serve on {place}"));
     loop {
         let (socket, _) = ports::taken(&place, || listener.accept()).await;
-        if let Err(error) = keep_alive(&socket, given.time("keepalive")) {
+        if let Err(error) = tune(&socket, given.time("keepalive")) {
             // It has left already.
             tracing::debug!(%error, "a connection is not watched");
         }
@@ -105,7 +107,8 @@ async fn run(call: Call) -> Result<()> {
     }
 }
 
-fn keep_alive(socket: &TcpStream, interval: Duration) -> rustix::io::Result<()> {
+fn tune(socket: &TcpStream, interval: Duration) -> rustix::io::Result<()> {
+    rustix::net::sockopt::set_tcp_nodelay(socket, true)?;
     if interval.is_zero() {
         return Ok(());
     }
@@ -174,7 +177,7 @@ impl Proxy {
         parts.headers.remove(header::HOST);
         // Whoever asks knows how long to wait.
         parts.extensions.insert(MayBeSilent);
-        let mut response = self.client.send(Request::from_parts(parts, Body::from(body.collect().await?.to_bytes().to_vec()))).await?;
+        let mut response = self.session.pass(Request::from_parts(parts, Body::from(body.collect().await?.to_bytes().to_vec()))).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS
             && let Some(ours) = ours
         {
