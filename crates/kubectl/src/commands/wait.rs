@@ -129,16 +129,17 @@ async fn run(call: Call) -> Result<()> {
     let end = clock::monotonic() + limit;
     let is_for = |wanted: fn(&Condition) -> bool| conditions.iter().any(wanted);
     let found = if is_for(|condition| matches!(condition, Condition::Create)) {
-        let appears = async {
-            loop {
-                let found = find(&call).await?;
-                if !found.items.is_empty() || found.errors.iter().any(|error| !is_not_found(error)) {
-                    return anyhow::Ok(found);
-                }
-                tokio::time::sleep(Duration::from_millis(500)).await;
+        loop {
+            let found = find(&call).await?;
+            // All that are named, or any that a selector matches.
+            if found.errors.iter().any(|error| !is_not_found(error)) || (found.errors.is_empty() && !found.items.is_empty()) {
+                break found;
             }
-        };
-        tokio::time::timeout_at(end, appears).await.map_err(|_| anyhow!("timed out waiting for the condition"))??
+            if clock::monotonic() >= end {
+                return Err(anyhow!("timed out waiting for the condition"));
+            }
+            tokio::time::sleep_until(end.min(clock::monotonic() + Duration::from_millis(500))).await;
+        }
     } else {
         find(&call).await?
     };
@@ -179,7 +180,7 @@ async fn find(call: &Call) -> Result<objects::Picked> {
 /// Waits for one object; gives back how it is then.
 async fn one(session: &Session, item: &Item, condition: &Condition, only_once: bool, end: tokio::time::Instant) -> Result<Value> {
     let name = item.plural_name();
-    if only_once {
+    if only_once || matches!(condition, Condition::Create) {
         if matches!(condition, Condition::Delete) || !condition.is_met("ADDED", &item.object)? {
             return Err(anyhow!("condition not met for {name}"));
         }
@@ -227,6 +228,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::resources::tests::discovery;
 
     #[test]
     fn conditions_are_met_as_upstream_sees_it() {
@@ -271,5 +273,16 @@ mod tests {
             let found = one(&Session::scripted(&script), &item, &condition, false, end).await;
             assert_eq!(found.map_err(|error| error.to_string()), wanted);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_that_are_named_must_be_created() {
+        let (pod, missing) = (json!({"metadata": {"name": "a"}}).to_string(), status(404, "NotFound").to_string());
+        let script = Script::new(discovery().into_iter().chain([pod.clone(), missing, pod.clone(), pod.clone()]));
+        script.code(3, 404);
+        Call::scripted(&WAIT, "--for=create pod/a pod/b -o jsonpath={.x}", &script).await.unwrap();
+        assert_eq!(script.requests().len(), 6);
+        let script = Script::new(discovery().into_iter().chain([pod]));
+        Call::scripted(&WAIT, "--for=create pod/a --timeout=0 -o jsonpath={.x}", &script).await.unwrap();
     }
 }
