@@ -59,7 +59,8 @@ impl EtcdKv {
                 return Err(Failed { error: errors::from_status(&status), is_unknown: false });
             }
             self.transport.leave(&trace);
-            let is_unknown = !trace.is_unsent() && errors::from_status(&status) != KvError::NoLeader;
+            let is_refused = errors::from_status(&status) == KvError::NoLeader || status.message() == errors::not_for_learners().message();
+            let is_unknown = !trace.is_unsent() && !is_refused;
             let may_repeat = match repeat {
                 Repeat::Always => true,
                 // A request for which no endpoint was found has looked for one long enough.
@@ -69,6 +70,23 @@ impl EtcdKv {
                 return Err(Failed { error: KvError::Unavailable(status.message().to_owned()), is_unknown });
             }
             tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_is_repeated_only_where_it_was_not_done() {
+        // Nothing connects there: the calls answer by themselves.
+        let kv = EtcdKv::connect(&["unix://unused".to_owned()], None, &base::Tasks::new()).unwrap();
+        let (no_leader, late) = (errors::to_status(KvError::NoLeader), errors::to_status(KvError::Timeout));
+        for (status, is_repeated) in [(errors::not_for_learners(), true), (no_leader, true), (late, false)] {
+            let mut first = Some(status.clone());
+            let call = |_| std::future::ready(first.take().map_or(Ok(tonic::Response::new(())), Err));
+            assert_eq!(kv.attempt(Repeat::IfNotDone, call).await.is_ok(), is_repeated, "{status}");
         }
     }
 }

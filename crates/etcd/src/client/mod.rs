@@ -2,6 +2,7 @@
 //! `guard`. Nothing is ever done twice.
 
 mod attempt;
+pub(crate) mod certificate;
 mod guard;
 pub(crate) mod transport;
 mod watch;
@@ -52,11 +53,10 @@ impl ClientTls {
         let authority = pki::files::read_required(&self.ca_file)?;
         let identity = match (&self.cert_file, &self.key_file) {
             (None, None) => None,
-            (Some(cert), Some(key)) => Some((pki::files::read_required(cert)?, pki::files::read_required(key)?)),
+            (Some(cert), Some(key)) => Some(certificate::renewed(cert, key)?),
             _ => return Err(ConnectError::HalfIdentity),
         };
-        let identity = identity.as_ref().map(|(cert, key)| (cert.as_str(), key.as_str()));
-        let mut config = pki::tls::client_config(&authority, identity)?;
+        let mut config = pki::tls::Limits::default().client_config(Some(&authority), identity)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(TlsConnector::from(Arc::new(config)))
     }
@@ -231,14 +231,13 @@ impl Kv for EtcdKv {
         };
         let status = self.attempt(Repeat::Always, call).await?;
         // A member's own status may lag behind the cluster.
-        let newest = self.range(RangeRequest { count_only: true, ..RangeRequest::new(KeyRange::one("\0")) }).await?;
+        let revision = match self.range(RangeRequest { count_only: true, ..RangeRequest::new(KeyRange::one("\0")) }).await {
+            // The user has only a prefix of a shared etcd.
+            Err(KvError::Auth(AuthError::PermissionDenied)) => convert::revision_of(&status.header),
+            newest => newest?.revision,
+        };
         let bytes = |count: i64| u64::try_from(count).unwrap_or(0);
-        Ok(StoreStatus {
-            revision: newest.revision,
-            compact_revision: 0,
-            db_size: bytes(status.db_size),
-            db_size_in_use: bytes(status.db_size_in_use),
-        })
+        Ok(StoreStatus { revision, compact_revision: 0, db_size: bytes(status.db_size), db_size_in_use: bytes(status.db_size_in_use) })
     }
 
     async fn put(&self, request: PutRequest) -> Result<Revision, KvError> {

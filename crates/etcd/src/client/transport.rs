@@ -96,8 +96,8 @@ pub(crate) struct Endpoint {
     connect_timeout: Duration,
     keepalive: (Duration, Duration),
     sender: Mutex<Option<SendRequest<Body>>>,
-    /// Held by the one who connects.
-    connecting: tokio::sync::Mutex<()>,
+    /// Held by the one who connects; when and why that failed last.
+    connecting: tokio::sync::Mutex<Option<(tokio::time::Instant, String)>>,
 }
 
 enum Address {
@@ -244,7 +244,7 @@ impl Endpoint {
             }
         };
         let (connect_timeout, keepalive) = (dial.connect_timeout, dial.keepalive);
-        Ok(Self { uri, address, tls, connect_timeout, keepalive, sender: Mutex::new(None), connecting: tokio::sync::Mutex::new(()) })
+        Ok(Self { uri, address, tls, connect_timeout, keepalive, sender: Mutex::new(None), connecting: tokio::sync::Mutex::new(None) })
     }
 
     /// The same request, to this endpoint.
@@ -266,12 +266,18 @@ impl Endpoint {
         if let Some(sender) = self.usable() {
             return Ok(sender);
         }
-        let _turn = self.connecting.lock().await;
+        let asked = base::clock::monotonic();
+        let mut failure = self.connecting.lock().await;
         if let Some(sender) = self.usable() {
             return Ok(sender);
         }
+        // One try counts for all who waited for it: a silent machine would take the whole timeout of each in turn.
+        if let Some((_, reason)) = failure.as_ref().filter(|(failed, _)| *failed > asked) {
+            return Err(reason.clone());
+        }
         let connected = tokio::time::timeout(self.connect_timeout, self.connect(tasks)).await;
-        let sender = connected.map_err(|_| "it does not answer".to_owned())??;
+        let connected = connected.unwrap_or_else(|_| Err("it does not answer".to_owned()));
+        let sender = connected.inspect_err(|reason| *failure = Some((base::clock::monotonic(), reason.clone())))?;
         *self.sender.lock() = Some(sender.clone());
         Ok(sender)
     }
@@ -336,5 +342,17 @@ mod tests {
         check("ftp://localhost:2379", None);
         check("http://local host:2379", None);
         assert!(Transport::new(&[], None, &Dial::default(), &base::Tasks::new()).is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_endpoint_costs_all_requests_one_timeout() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let tls = TlsConnector::from(Arc::new(pki::tls::unverified_client_config(None).unwrap()));
+        let (dial, tasks) = (Dial::default(), base::Tasks::new());
+        let endpoint = Endpoint::parse(&format!("https://{}", silent.local_addr().unwrap()), Some(&tls), &dial).unwrap();
+        let began = base::clock::monotonic();
+        let tries = futures::future::join_all((0..20).map(|_| endpoint.sender(&tasks))).await;
+        assert!(tries.iter().all(Result::is_err));
+        assert_eq!(began.elapsed().as_secs(), dial.connect_timeout.as_secs());
     }
 }

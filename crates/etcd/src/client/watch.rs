@@ -206,7 +206,8 @@ async fn begin(transport: Transport, request: WatchRequest) -> Result<tonic::Res
 async fn marks_are_true(transport: &Transport) -> Result<bool, Status> {
     match MaintenanceClient::new(transport.clone()).status(pb::StatusRequest {}).await {
         Ok(status) => Ok(has_true_marks(&status.get_ref().version)),
-        Err(status) if status.code() == Code::Unimplemented => Ok(true),
+        // Only later versions keep their status from users other than root.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => Ok(true),
         Err(status) => Err(status),
     }
 }
@@ -231,10 +232,16 @@ async fn begin_with(transport: Transport, request: pb::WatchCreateRequest, sees_
     let mut responses = watch_client(transport).watch(call).await?.into_inner();
     let created = responses.message().await?.ok_or_else(|| Status::unavailable("the server ended the watch at once"))?;
     if created.canceled && created.compact_revision == 0 {
-        return Err(Status::failed_precondition(format!("the server refused the watch: {}", created.cancel_reason)));
+        return Err(refusal(&created.cancel_reason));
     }
     let revision = convert::revision_of(&created.header);
     Ok(tonic::Response::new(Begun { open: Open { trace, requests, responses, id: created.watch_id, sees_all }, revision }))
+}
+
+/// A watch is refused inside of its stream, by a text alone.
+fn refusal(reason: &str) -> Status {
+    let code = if reason.ends_with("etcdserver: permission denied") { Code::PermissionDenied } else { Code::FailedPrecondition };
+    Status::new(code, format!("the server refused the watch: {reason}"))
 }
 
 fn create(request: &WatchRequest) -> pb::WatchCreateRequest {
@@ -262,7 +269,7 @@ fn progress() -> pb::WatchRequest {
 
 #[cfg(test)]
 mod tests {
-    use super::has_true_marks;
+    use super::*;
 
     #[test]
     fn versions_with_true_marks() {
@@ -276,5 +283,12 @@ mod tests {
         check("3.3.25", false);
         check("4.0.0", true);
         check("", true);
+    }
+
+    #[test]
+    fn a_watch_that_is_not_allowed_is_known_as_such() {
+        assert_eq!(refusal("etcdserver: permission denied").code(), Code::PermissionDenied);
+        assert_eq!(refusal("rpc error: code = PermissionDenied desc = etcdserver: permission denied").code(), Code::PermissionDenied);
+        assert_eq!(refusal("mvcc: watcher range is empty").code(), Code::FailedPrecondition);
     }
 }

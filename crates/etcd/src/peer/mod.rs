@@ -83,10 +83,10 @@ pub fn connector(files: &TlsFiles, served: Option<Arc<ServingCertificate>>, limi
         return Ok(None);
     }
     let shown = match &files.client_identity {
-        Some((cert, key)) => Some(ServingCertificate::load(cert, key)?),
-        None => served,
+        Some((cert, key)) => Some(crate::client::certificate::renewed(cert, key)?),
+        None => served.map(|served| served as Arc<dyn ResolvesClientCert>),
     };
-    let mut config = limits.client_config(authorities.as_deref(), shown.map(|shown| shown as Arc<dyn ResolvesClientCert>))?;
+    let mut config = limits.client_config(authorities.as_deref(), shown)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Some(TlsConnector::from(Arc::new(config))))
 }

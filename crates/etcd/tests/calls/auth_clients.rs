@@ -230,6 +230,14 @@ async fn certificates_that_name_users() {
     show("ann").fails("put /bob/1 v", "etcdserver: permission denied").await;
     show("eve").fails("get /ann/1", "etcdserver: permission denied").await;
     assert_eq!(show("root").ok("user list").await, "ann\nroot\n");
+    // The API server's client shows what its files hold when it connects, and gets along with a prefix.
+    certificates.issue("renewed", &pki::Leaf::client("eve", None));
+    let (cert_file, key_file) = (Some(certificates.path("renewed.crt")), Some(certificates.path("renewed.key")));
+    let tls = etcd::EtcdTls { ca_file: certificates.path("ca.crt"), cert_file, key_file };
+    let kv = etcd::EtcdKv::connect(std::slice::from_ref(&etcd.endpoint), Some(&tls), &etcd.tasks).unwrap();
+    certificates.issue("renewed", &pki::Leaf::client("ann", None));
+    let revision = store::Kv::put(&kv, store::PutRequest::new("/ann/2", "v")).await.unwrap();
+    assert_eq!(store::Kv::status(&kv).await.unwrap().revision, revision);
     // Who says more has said it: the token counts, not the certificate.
     assert_eq!(show("eve").ok("--user ann:ann get /ann/1").await, "/ann/1\nv\n");
     show("root").fails("--user ann:ann user list", "etcdserver: permission denied").await;
