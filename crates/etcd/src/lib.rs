@@ -19,8 +19,8 @@ pub use client::{ClientTls as EtcdTls, ConnectError, Dial, EtcdKv, Transport};
 pub use options::{Asked, Options, OptionsError, command_line};
 pub use server::{Error, Server};
 
-/// The version of etcd whose behaviour this is.
-pub const ETCD_VERSION: &str = "3.5.17";
+/// The version of etcd whose behaviour this is. Upstream's kubeadm takes no external etcd before 3.5.24.
+pub const ETCD_VERSION: &str = "3.5.29";
 
 /// The cluster's version: that of its members without the patch.
 pub(crate) fn cluster_version() -> String {

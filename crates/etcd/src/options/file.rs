@@ -2,7 +2,6 @@
 
 use base::Order;
 use clap::{Args, Command};
-use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::named::{Kind, Named, kind_of};
@@ -13,6 +12,8 @@ const SOCKETS: &str = "socket-options";
 const CLIENTS: &str = "client-transport-security";
 const PEERS: &str = "peer-transport-security";
 const SKIP_NAMES: &str = "skip-client-san-verification";
+/// How the keys end that name addresses, folders and files.
+const PLACES: &[&str] = &["-urls", "-dir", "-cacert", "-cert", "-key"];
 
 /// The options of a file; the error is for whoever wrote it.
 pub fn parse(text: &str) -> Result<Options, String> {
@@ -42,7 +43,7 @@ pub fn parse(text: &str) -> Result<Options, String> {
     }
     let flags = flags();
     let (known, unknown) = map.into_iter().partition(|(name, _)| flags.contains(name));
-    let mut options = Options::deserialize(Value::Object(known)).map_err(|error| error.to_string())?;
+    let mut options: Options = yaml::leniently(&Value::Object(known)).map_err(|error| error.to_string())?;
     options.named = named;
     options.unknown = Map::into_iter(unknown).map(|(name, _)| name).collect();
     options.unknown.order();
@@ -68,7 +69,9 @@ fn clean(map: Map<String, Value>) -> Map<String, Value> {
         ),
         other => other,
     };
-    map.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name, clean_value(value))).collect()
+    // Templates leave places empty that are not used.
+    let is_unset = |name: &str, value: &Value| value.is_null() || (value == "" && PLACES.iter().any(|end| name.ends_with(end)));
+    map.into_iter().filter(|(name, value)| !is_unset(name, value)).map(|(name, value)| (name, clean_value(value))).collect()
 }
 
 /// A value as a flag; a duration may be a number of nanoseconds, as Go writes it.
@@ -144,5 +147,16 @@ mod tests {
         let (clients, peers) = peers.unwrap().tls().unwrap();
         assert!(!peers.checks_hosts);
         assert_eq!(clients.allowed_cns, ["a", "b"]);
+    }
+
+    #[test]
+    fn numbers_for_texts_and_empty_places() {
+        use crate::options::AutoCompaction;
+        let options = parse("name: 1\ninitial-cluster-token: 42\nauto-compaction-retention: 8\nwal-dir: ''\nlisten-peer-urls: ''").unwrap();
+        assert_eq!((options.name.as_str(), options.initial_cluster_token.as_str()), ("1", "42"));
+        assert_eq!(options.auto_compaction().unwrap(), AutoCompaction::Periodic(Duration::from_secs(8 * 3600)));
+        assert_eq!((options.wal_dir, options.listen_peer_urls.as_str()), (None, "http://localhost:2380"));
+        let unset = parse("auto-compaction-mode: ''\nauto-compaction-retention: ''").unwrap();
+        assert_eq!(unset.auto_compaction().unwrap(), AutoCompaction::Never);
     }
 }

@@ -362,11 +362,11 @@ impl Options {
     }
 
     pub fn auto_compaction(&self) -> Result<AutoCompaction, OptionsError> {
-        let retention = self.auto_compaction_retention.as_str();
+        let retention = if self.auto_compaction_retention.is_empty() { "0" } else { self.auto_compaction_retention.as_str() };
         let flag = "auto-compaction-retention";
         match (self.auto_compaction_mode.as_str(), retention.parse::<i64>()) {
             (_, Ok(..0)) => Err(wrong(flag, "it cannot be negative")),
-            ("periodic" | "revision", Ok(0)) => Ok(AutoCompaction::Never),
+            ("periodic" | "revision" | "", Ok(0)) => Ok(AutoCompaction::Never),
             ("periodic", Ok(hours)) => Ok(AutoCompaction::Periodic(Duration::from_secs(hours.unsigned_abs().saturating_mul(3600)))),
             ("periodic", Err(_)) => {
                 let period = base::duration::parse(retention)

@@ -100,12 +100,13 @@ const ROWS: &[(&str, Kind, Effect)] = &[
     ("proxy-write-timeout", Number, Idle),
     ("proxy-read-timeout", Number, Idle),
     ("feature-gates", Text, Used),
-    ("experimental-initial-corrupt-check", Switch, Used),
-    ("corrupt-check-time", Period, Used),
-    ("experimental-corrupt-check-time", Period, Used),
-    ("experimental-compact-hash-check-enabled", Switch, Used),
-    ("compact-hash-check-time", Period, Used),
-    ("experimental-compact-hash-check-time", Period, Used),
+    // Members do not compare their hashes: each checks its own files as it reads them.
+    ("experimental-initial-corrupt-check", Switch, Idle),
+    ("corrupt-check-time", Period, Idle),
+    ("experimental-corrupt-check-time", Period, Idle),
+    ("experimental-compact-hash-check-enabled", Switch, Idle),
+    ("compact-hash-check-time", Period, Idle),
+    ("experimental-compact-hash-check-time", Period, Idle),
     // Leases are always checkpointed here.
     ("experimental-enable-lease-checkpoint", Switch, Idle),
     ("experimental-enable-lease-checkpoint-persist", Switch, Idle),
@@ -289,7 +290,7 @@ mod tests {
         assert_eq!(found.number("max-learners").unwrap(), Some(3));
         assert_eq!(found.period("corrupt-check-time").unwrap(), Some(Duration::from_secs(300)));
         assert!(!found.is_on("pre-vote", true).unwrap() && found.is_on("socket-reuse-port", true).unwrap());
-        assert_eq!(found.idle(), ["max-wals"]);
+        assert_eq!(found.idle(), ["max-wals", "corrupt-check-time"]);
         assert!(!Named::default().set("name", "x"));
     }
 

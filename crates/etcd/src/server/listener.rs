@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tonic::body::Body;
 use tower::Service;
 
@@ -34,7 +34,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
 /// What a message may be larger than a request (grpcOverheadBytes).
 const OVERHEAD_BYTES: usize = 512 << 10;
-const BACKLOG: u32 = 1024;
+/// Calls of a connection that are cancelled before they were looked at; more end it with all its watches. A client gives up many at once when the server stalls.
+const CANCELLED_UNSEEN: usize = 1024;
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
@@ -85,8 +86,8 @@ impl Socket {
             let listener = UnixListener::bind(address).map_err(failed)?;
             return Ok(Self { url: url.to_owned(), kind: Kind::Unix(listener), tls, keepalive: None });
         }
-        let listener = if reuse_port { bind_shared(address).await } else { TcpListener::bind(address).await };
-        let listener = listener.map_err(failed)?;
+        let addresses: Vec<_> = tokio::net::lookup_host(address).await.map_err(failed)?.collect();
+        let listener = listen(&addresses, reuse_port).map_err(failed)?;
         let port = listener.local_addr().map_err(failed)?.port();
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         Ok(Self { url: format!("{scheme}://{host}:{port}"), kind: Kind::Tcp(listener), tls, keepalive: None })
@@ -158,19 +159,16 @@ impl Taken {
     }
 }
 
-/// A socket beside others on the same port: --socket-reuse-port.
-async fn bind_shared(address: &str) -> std::io::Result<TcpListener> {
-    let mut last = std::io::ErrorKind::AddrNotAvailable.into();
-    for address in tokio::net::lookup_host(address).await? {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.set_reuseport(true)?;
-        match socket.bind(address).and_then(|()| socket.listen(BACKLOG)) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => last = error,
+/// Listens at one of a name's addresses, of IPv4 if it can: resolvers put ::1 first for localhost, and clients come to 127.0.0.1.
+fn listen(addresses: &[SocketAddr], reuse_port: bool) -> std::io::Result<TcpListener> {
+    let family = |v4| addresses.iter().filter(move |address| address.is_ipv4() == v4);
+    for address in family(true).chain(family(false)) {
+        match base::address::listen_with(*address, reuse_port) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrNotAvailable => {}
+            bound => return bound,
         }
     }
-    Err(last)
+    Err(rustix::io::Errno::ADDRNOTAVAIL.into())
 }
 
 type Keepalive = Option<(Duration, Duration)>;
@@ -212,6 +210,7 @@ async fn http(stream: wire::Stream, peer: Option<PeerName>, keepalive: Keepalive
         .auto_date_header(false)
         .timer(TokioTimer::new())
         .max_concurrent_streams(streams)
+        .max_pending_accept_reset_streams(CANCELLED_UNSEEN)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .keep_alive_interval(keepalive.map(|(interval, _)| interval));
@@ -420,5 +419,20 @@ impl Handler for Router {
 
     fn tasks(&self) -> &base::Tasks {
         &self.core.tasks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_of_both_families_is_served_on_ipv4() {
+        let at = |port| [format!("[::1]:{port}"), format!("127.0.0.1:{port}")].map(|address| address.parse().unwrap());
+        let first = listen(&at(0), false).unwrap();
+        let address = first.local_addr().unwrap();
+        assert_eq!(address.ip().to_string(), "127.0.0.1");
+        let second = listen(&at(address.port()), false).unwrap_err();
+        assert_eq!(second.kind(), std::io::ErrorKind::AddrInUse, "a second server does not go to the other address");
     }
 }

@@ -70,7 +70,7 @@ async fn maintenance_and_members() {
     assert_eq!(member, "8e9e05c52164694d, started, default, http://localhost:2380, http://localhost:2379, false\n");
     assert!(ctl.ok("endpoint health").await.contains("is healthy"));
     let status = ctl.ok("endpoint status").await;
-    assert!(status.contains("8e9e05c52164694d, 3.5.17,") && status.contains("true, false"), "{status}");
+    assert!(status.contains("8e9e05c52164694d, 3.5.29,") && status.contains("true, false"), "{status}");
     assert!(ctl.ok("endpoint hashkv").await.starts_with(&etcd.endpoint));
     assert!(ctl.ok("defrag").await.contains("Finished defragmenting"));
     assert_eq!(ctl.ok("alarm list").await, "");

@@ -18,7 +18,7 @@ async fn health_version_metrics() {
     assert_eq!(get(some).await, "[+]serializable_read ok\nok\n 200");
     assert_eq!(get("/readyz/linearizable_read?verbose").await, "[+]linearizable_read ok\nok\n 200");
     assert_eq!(get("/livez/data_corruption").await, "404 page not found\n 404");
-    assert_eq!(get("/version").await, r#"{"etcdserver":"3.5.17","etcdcluster":"3.5.0"} 200"#);
+    assert_eq!(get("/version").await, r#"{"etcdserver":"3.5.29","etcdcluster":"3.5.0"} 200"#);
     assert_eq!(get("/nothing").await, "404 page not found\n 404");
     store::Kv::put(&crate::common::client(&etcd.endpoint), store::PutRequest::new("k", "v")).await.unwrap();
     let metrics = get("/metrics").await;
@@ -32,7 +32,7 @@ async fn health_version_metrics() {
         // A put of `k` with `v`: two fields of three bytes.
         "etcd_network_client_grpc_received_bytes_total 6\n",
         "# TYPE etcd_mvcc_put_total counter\n",
-        "etcd_server_version{server_version=\"3.5.17\"} 1\n",
+        "etcd_server_version{server_version=\"3.5.29\"} 1\n",
         "grpc_server_handled_total{grpc_code=\"OK\",grpc_type=\"unary\",grpc_service=\"etcdserverpb.KV\",grpc_method=\"Put\"} 1\n",
         "# TYPE etcd_disk_wal_fsync_duration_seconds histogram\n",
         "\nprocess_resident_memory_bytes ",
@@ -111,4 +111,38 @@ async fn a_folder_in_use_or_of_another_program_is_refused() {
         Options { data_dir: Some(real.dir.path().join("data")), listen_client_urls: "http://127.0.0.1:0".into(), ..Options::default() };
     let refused = etcd::Server::init(options, &base::Tasks::new()).await.err().unwrap().to_string();
     assert!(refused.contains("snapshot restore"), "{refused}");
+}
+
+/// As a client does whose calls all time out while the server stalls.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_outlives_many_cancelled_calls() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GO_AWAY: u8 = 7;
+    const LAST: u32 = 201;
+    let frame = |kind: u8, flags: u8, stream: u32, content: &[u8]| {
+        [&[0, 0, u8::try_from(content.len()).unwrap(), kind, flags][..], &stream.to_be_bytes(), content].concat()
+    };
+    // `GET http://h/`, whole.
+    let call = |stream| frame(HEADERS, 5, stream, &[0x82, 0x86, 0x84, 0x01, 1, b'h']);
+    let mut sent = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, 0, 0, &[])].concat();
+    for stream in (1..LAST).step_by(2) {
+        sent.extend([call(stream), frame(RESET, 0, stream, &[0, 0, 0, 8])].concat());
+    }
+    sent.extend(call(LAST));
+    let etcd = OurEtcd::start().await;
+    let mut connection = tokio::net::TcpStream::connect(etcd.endpoint.trim_start_matches("http://")).await.unwrap();
+    connection.write_all(&sent).await.unwrap();
+    loop {
+        let mut head = [0; 9];
+        connection.read_exact(&mut head).await.unwrap();
+        connection.read_exact(&mut vec![0; u16::from_be_bytes([head[1], head[2]]).into()]).await.unwrap();
+        assert_ne!(head[3], GO_AWAY);
+        if head[3] == HEADERS && head[5..] == LAST.to_be_bytes() {
+            break;
+        }
+    }
+    etcd.stop().await;
 }

@@ -78,7 +78,7 @@ impl Gate {
     /// etcd's order: a token, else a certificate (AuthInfoFromCtx in server/etcdserver/v3_server.go).
     fn identify(&self, engine: &Engine, headers: &HeaderMap, extensions: &Extensions) -> Identity {
         if let Some(token) = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION)) {
-            return match (&self.tokens, token.to_str()) {
+            return match (&self.tokens, token.to_str().map(|text| text.strip_prefix("Bearer ").unwrap_or(text))) {
                 (Tokens::Simple, Ok(text)) => Identity::Token(text.into()),
                 // To verify takes time, which nobody should have to spend for nothing.
                 (Tokens::Signed(jwt), Ok(text)) if engine.is_auth_enabled() => jwt.identity(text, base::clock::unix_ms()),
@@ -214,6 +214,7 @@ mod tests {
         check(&simple, &[("token", b"a.1")], None, "Token(\"a.1\")");
         check(&simple, &[("authorization", b"a.1")], None, "Token(\"a.1\")");
         check(&simple, &[("authorization", b"b.2"), ("token", b"a.1")], Some("ann"), "Token(\"a.1\")");
+        check(&simple, &[("authorization", b"Bearer a.1")], None, "Token(\"a.1\")");
         check(&simple, &[("token", b"\xff")], Some("ann"), "Invalid");
         check(&simple, &[], Some("ann"), "Named(\"ann\")");
         check(&simple, &[], Some(""), "Anonymous");

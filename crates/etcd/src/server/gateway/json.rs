@@ -65,6 +65,8 @@ fn number<T: std::str::FromStr>(value: &Value) -> Option<T> {
 }
 
 fn base64(text: &str) -> Result<Vec<u8>, String> {
+    // The encoders of Ruby, Perl and the shell break lines.
+    let text = if text.contains(['\r', '\n']) { &text.replace(['\r', '\n'], "") } else { text };
     STANDARD.decode(text).map_err(|error| match error {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => {
             format!("illegal base64 data at input byte {at}")
@@ -216,7 +218,7 @@ mod tests {
         };
         for json in [
             r#"{"key":"Zm9v","limit":"3","sort_order":"DESCEND","max_mod_revision":-1,"keys_only":true,"other":{}}"#,
-            r#"{"key":"Zm9v","limit":3,"sortOrder":2,"maxModRevision":"-1","keysOnly":true,"range_end":null}"#,
+            r#"{"key":"Zm\r\n9v\n","limit":3,"sortOrder":2,"maxModRevision":"-1","keysOnly":true,"range_end":null}"#,
         ] {
             assert_eq!(read::<pb::RangeRequest>("RangeRequest", json).unwrap(), range, "{json}");
         }
