@@ -14,6 +14,7 @@ use etcd::pb::watch_client::WatchClient;
 use etcd::{Dial, Transport, pb};
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 use tonic::body::Body;
@@ -28,13 +29,20 @@ const MESSAGE_BYTES: usize = i32::MAX as usize;
 const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// Requests look for an endpoint until the command's own time is over.
 const SEARCH: Duration = Duration::from_secs(3600);
+/// Refusals that a new token mends: the server was restarted, the old one is over, users have changed, or authentication was switched on.
+const STALE: [&str; 3] = ["etcdserver: invalid auth token", "etcdserver: revision of auth store is old", "etcdserver: user name is empty"];
 
 /// The servers, for all services. Cheap to clone.
 #[derive(Clone)]
 pub struct Channel {
     transport: Transport,
-    /// Goes with every request once a user has logged in.
-    token: Option<HeaderValue>,
+    user: Option<Arc<User>>,
+}
+
+struct User {
+    credentials: pb::AuthenticateRequest,
+    /// Goes with every request; none where the servers do without authentication.
+    token: watch::Sender<Option<HeaderValue>>,
 }
 
 impl tower::Service<Request<Body>> for Channel {
@@ -47,8 +55,8 @@ impl tower::Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some(token) = &self.token {
-            request.headers_mut().insert("token", token.clone());
+        if let Some(token) = self.user.as_ref().and_then(|user| user.token.borrow().clone()) {
+            request.headers_mut().insert("token", token);
         }
         self.transport.call(request)
     }
@@ -58,6 +66,39 @@ impl Channel {
     /// The present server cannot serve: the next request goes to another, where there is one.
     pub fn leave(&self) {
         self.transport.leave_current();
+    }
+
+    /// Gets a new token, where there is a user.
+    pub async fn log_in(&self) -> Result<(), Status> {
+        let Some(user) = &self.user else { return Ok(()) };
+        let nobody = Self { transport: self.transport.clone(), user: None };
+        let token = match nobody.auth().authenticate(user.credentials.clone()).await {
+            Ok(answer) => Some(answer.get_ref().token.parse().map_err(|_| Status::internal("the server's token is not a header value"))?),
+            Err(status) if status.message() == "etcdserver: authentication is not enabled" => None,
+            Err(status) => return Err(status),
+        };
+        user.token.send_replace(token);
+        Ok(())
+    }
+
+    /// For commands that outlive a token: a request that is refused for it was not done, and is sent again with a new one.
+    pub async fn logged_in<T, F>(&self, mut call: impl FnMut() -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let mut may_renew = self.user.is_some();
+        loop {
+            match call().await {
+                Err(status) if std::mem::take(&mut may_renew) && STALE.contains(&status.message()) => {}
+                answer => return answer,
+            }
+            self.log_in().await?;
+        }
+    }
+
+    /// A transaction of such a command.
+    pub async fn txn(&self, request: pb::TxnRequest) -> Result<tonic::Response<pb::TxnResponse>, Status> {
+        self.logged_in(|| async { self.kv().txn(request.clone()).await }).await
     }
 
     pub fn kv(&self) -> KvClient<Self> {
@@ -117,14 +158,15 @@ pub async fn connect(global: &Global, endpoints: &[String], tasks: &base::Tasks)
         server_name: (!global.insecure_discovery && !global.discovery_srv.is_empty()).then(|| global.discovery_srv.clone()),
     };
     let transport = Transport::new(endpoints, connector.as_ref(), &dial, tasks).map_err(|error| Failure::bad_args(error.to_string()))?;
-    let mut channel = Channel { transport, token: None };
-    if let Some((name, password)) = credentials(global)? {
-        channel.token = log_in(&channel, name, password, global.dial_timeout).await?;
-    }
+    let user = credentials(global)?.map(|credentials| Arc::new(User { credentials, token: watch::Sender::new(None) }));
+    let channel = Channel { transport, user };
+    let failed = |text: String| Failure::new(exit::BAD_CONNECTION, text);
+    let logged_in = tokio::time::timeout(global.dial_timeout, channel.log_in()).await;
+    logged_in.map_err(|_| failed(exit::DEADLINE.to_owned()))?.map_err(|status| failed(exit::rpc_text(&status)))?;
     Ok(channel)
 }
 
-fn credentials(global: &Global) -> Outcome<Option<(String, String)>> {
+fn credentials(global: &Global) -> Outcome<Option<pb::AuthenticateRequest>> {
     if global.user.is_empty() {
         return Ok(None);
     }
@@ -134,22 +176,7 @@ fn credentials(global: &Global) -> Outcome<Option<(String, String)>> {
         None => (global.user.clone(), terminal::ask_password("Password: ")?),
     };
     // Upstream's client logs nobody in who lacks one of them (client/v3/client.go, newClient).
-    Ok(Some((name, password)).filter(|(name, password)| !name.is_empty() && !password.is_empty()))
-}
-
-/// The token, or none where the servers do without authentication.
-async fn log_in(channel: &Channel, name: String, password: String, limit: Duration) -> Outcome<Option<HeaderValue>> {
-    let failed = |text: String| Failure::new(exit::BAD_CONNECTION, text);
-    let mut client = channel.auth();
-    let answer = tokio::time::timeout(limit, client.authenticate(pb::AuthenticateRequest { name, password })).await;
-    match answer.map_err(|_| failed(exit::DEADLINE.to_owned()))? {
-        Ok(answer) => {
-            let token = HeaderValue::from_str(&answer.into_inner().token);
-            token.map(Some).map_err(|_| failed("the server's token is not a header value".to_owned()))
-        }
-        Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
-        Err(status) => Err(failed(exit::rpc_text(&status))),
-    }
+    Ok((!name.is_empty() && !password.is_empty()).then_some(pb::AuthenticateRequest { name, password }))
 }
 
 /// Certificates, where any flag or endpoint asks for TLS.

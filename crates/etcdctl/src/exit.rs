@@ -10,6 +10,8 @@ pub const INVALID_INPUT: u8 = 3;
 pub const BAD_FEATURE: u8 = 4;
 pub const INTERRUPTED: u8 = 5;
 pub const BAD_ARGS: u8 = 128;
+/// What a shell says of a process that SIGPIPE has ended.
+pub const NO_READER: u8 = 141;
 
 /// What Go's clients say when time has run out.
 pub const DEADLINE: &str = "context deadline exceeded";

@@ -49,6 +49,8 @@ impl Follow {
                 }
                 Err(status) if is_passing(&status) => {
                     self.stream = None;
+                    // A member that has lost the others takes connections all the same.
+                    self.channel.leave();
                     tokio::time::sleep(RECONNECT).await;
                 }
                 Err(status) => return Err(status.into()),
@@ -78,6 +80,8 @@ impl Follow {
 }
 
 async fn open(channel: &Channel, request: WatchCreateRequest) -> Result<Stream, Status> {
+    // Of a token that is over, some versions only say that the watch is not permitted.
+    channel.log_in().await?;
     let (requests, queue) = mpsc::channel(4);
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
     requests.send(create).await.map_err(|_| Status::internal("a queue that was just made is closed"))?;

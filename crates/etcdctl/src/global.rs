@@ -10,6 +10,8 @@ use crate::printer::{Format, Printer, Style};
 
 /// Environment variables are the flags' names in capitals behind this.
 const PREFIX: &str = "ETCDCTL_";
+/// gRPC in Go pings no more often, whatever it is told; etcd closes the connection of who pings within five seconds.
+const MIN_KEEPALIVE: Duration = Duration::from_secs(10);
 
 pub fn args() -> Vec<Arg> {
     vec![
@@ -81,7 +83,7 @@ impl Global {
             dial_timeout: time(matches, "dial-timeout"),
             command_timeout: time(matches, "command-timeout"),
             command_timeout_given: flags::is_given(matches, "command-timeout"),
-            keepalive: (time(matches, "keepalive-time"), time(matches, "keepalive-timeout")),
+            keepalive: (time(matches, "keepalive-time").max(MIN_KEEPALIVE), time(matches, "keepalive-timeout")),
             tls: TlsFlags {
                 cert: string(matches, "cert"),
                 key: string(matches, "key"),

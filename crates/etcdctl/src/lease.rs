@@ -10,10 +10,14 @@ use prost::Message;
 use crate::connection::Channel;
 use crate::exit::{self, Failure, Outcome};
 use crate::flags::{command, group, is_on, switch, texts};
+use crate::follow::is_passing;
 use crate::printer::json::{self, Object};
 use crate::printer::messages::{Header, headed, header_fields, header_into, only_header};
 use crate::printer::{Answer, Format, Known, Page, Style, say_line};
 use crate::{Ctl, go};
+
+/// After a renewal that no server answered.
+pub const RENEW_AGAIN: Duration = Duration::from_millis(500);
 
 pub fn lease_command() -> Command {
     let timetolive = command("timetolive", "timetolive <leaseID> [options]", "Get lease information");
@@ -82,11 +86,14 @@ async fn keep_alive(ctl: &Ctl, id: i64, once: bool) -> Outcome {
         match renew(&channel, id).await {
             Ok(answer) if answer.get_ref().ttl <= 0 => break,
             Ok(answer) => {
-                ctl.printer.print(answer.get_ref())?;
+                ctl.printer.print_next(answer.get_ref())?;
                 tokio::time::sleep(third(answer.get_ref().ttl)).await;
             }
             // The lease may live on while no server answers.
-            Err(status) if status.code() == tonic::Code::Unavailable => tokio::time::sleep(Duration::from_millis(500)).await,
+            Err(status) if is_passing(&status) => {
+                channel.leave();
+                tokio::time::sleep(RENEW_AGAIN).await;
+            }
             Err(status) => return Err(Failure::from(status).with_code(exit::BAD_CONNECTION)),
         }
     }
@@ -102,6 +109,10 @@ pub fn third(ttl_s: i64) -> Duration {
 }
 
 pub async fn renew(channel: &Channel, id: i64) -> Result<tonic::Response<pb::LeaseKeepAliveResponse>, tonic::Status> {
+    channel.logged_in(|| renew_once(channel, id)).await
+}
+
+async fn renew_once(channel: &Channel, id: i64) -> Result<tonic::Response<pb::LeaseKeepAliveResponse>, tonic::Status> {
     // The server answers as long as the request stream is open.
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id }).chain(futures::stream::pending());
     let mut answers = channel.lease().lease_keep_alive(requests).await?.into_inner();

@@ -82,7 +82,7 @@ impl Ctl {
     {
         self.within(async {
             loop {
-                match call().await {
+                match channel.logged_in(&mut call).await {
                     Err(status) if follow::is_passing(&status) => {
                         channel.leave();
                         tokio::time::sleep(RETRY).await;
@@ -334,6 +334,7 @@ mod tests {
         let matches = parse(&format!("{} get a", found[0]));
         let global = Global::from_matches(innermost(&matches).1).unwrap();
         assert_eq!(global.endpoints, ["a:1", "b:2"]);
+        assert_eq!(global.keepalive, (Duration::from_secs(10), Duration::from_secs(6)));
         let failure = global::from_environment(&parse("get a --endpoints c:3"), &variable).unwrap_err();
         assert!(failure.text.starts_with("conflicting environment variable \"ETCDCTL_ENDPOINTS\" is shadowed"), "{}", failure.text);
     }

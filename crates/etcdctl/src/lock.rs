@@ -41,23 +41,25 @@ pub async fn lock(ctl: &Ctl, matches: &ArgMatches) -> Outcome {
         }
         () = session.expired() => return Err(Failure::error("mutex: session is expired")),
     };
+    // The lease may have ended meanwhile, of which its keeper hears only with the next renewal.
+    let own = own_key(ctl, &session, &entry, "mutex: session is expired").await?;
     if !program.is_empty() {
         let ran = run(program, &entry, revision.max(entry.created), &mut signals).await;
         let left = session.leave(ctl, &entry.key, entry.created).await;
         return ran.and(left);
     }
-    show(ctl, &session, &entry, "lock lost on init").await?;
+    ctl.printer.print(&own)?;
     hold(ctl, &session, &entry, signals, "session expired").await
 }
 
-/// Prints the key that is now ours.
-async fn show(ctl: &Ctl, session: &Session, entry: &Entry, lost: &str) -> Outcome {
+/// The key that is now ours.
+async fn own_key(ctl: &Ctl, session: &Session, entry: &Entry, lost: &str) -> Outcome<pb::RangeResponse> {
     let request = pb::RangeRequest { key: entry.key.clone().into(), ..Default::default() };
     let answer = kv::range(ctl, &session.channel, request).await?;
     if answer.kvs.is_empty() {
         return Err(Failure::error(lost));
     }
-    ctl.printer.print(&answer)
+    Ok(answer)
 }
 
 /// Until a signal comes, then gives up.
@@ -115,7 +117,7 @@ async fn campaign(ctl: &Ctl, name: &str, proposal: &str) -> Outcome {
         }
         () = session.expired() => return Err(Failure::error("elect: session expired")),
     }
-    show(ctl, &session, &entry, "elect: session expired").await?;
+    ctl.printer.print(&own_key(ctl, &session, &entry, "elect: session expired").await?)?;
     hold(ctl, &session, &entry, signals, "elect: session expired").await
 }
 
@@ -147,7 +149,7 @@ async fn follow_leaders(ctl: &Ctl, name: &str) -> Outcome {
             Some(pair) => {
                 let found = (pair.key.clone(), pair.mod_revision + 1);
                 let answer = pb::RangeResponse { header: first.header, kvs: first.kvs, ..Default::default() };
-                ctl.printer.print(&answer)?;
+                ctl.printer.print_next(&answer)?;
                 found
             }
             None => {
@@ -189,7 +191,11 @@ async fn follow_leader(ctl: &Ctl, mut follow: Follow) -> Outcome {
             if event.r#type() == EventType::Delete {
                 return Ok(());
             }
-            ctl.printer.print(&pb::RangeResponse { header: answer.header, kvs: event.kv.into_iter().collect(), ..Default::default() })?;
+            ctl.printer.print_next(&pb::RangeResponse {
+                header: answer.header,
+                kvs: event.kv.into_iter().collect(),
+                ..Default::default()
+            })?;
         }
     }
 }

@@ -128,7 +128,7 @@ impl Mirror<'_> {
             }
             for pair in &page.kvs {
                 let request = pb::PutRequest { key: self.prefixes.moved(&pair.key), value: pair.value.clone(), ..Default::default() };
-                self.ctl.within(self.target.kv().put(request)).await?;
+                self.ctl.within(self.target.logged_in(|| async { self.target.kv().put(request.clone()).await })).await?;
                 self.copied.fetch_add(1, Ordering::Relaxed);
             }
             match page.kvs.last() {
@@ -173,7 +173,7 @@ impl Mirror<'_> {
             return Ok(());
         }
         let request = pb::TxnRequest { success, ..Default::default() };
-        self.ctl.within(self.target.kv().txn(request)).await.map(|_| ())
+        self.ctl.within(self.target.txn(request)).await.map(|_| ())
     }
 }
 

@@ -57,7 +57,7 @@ impl Session {
             success: vec![op(request_op::Request::RequestPut(put))],
             failure: vec![op(request_op::Request::RequestRange(get))],
         };
-        let answer = ctl.within(self.channel.kv().txn(request)).await?;
+        let answer = ctl.within(self.channel.txn(request)).await?;
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         let created = match answer.responses.into_iter().next().and_then(|response| response.response) {
             Some(response_op::Response::ResponseRange(range)) => range.kvs.first().map_or(revision, |pair| pair.create_revision),
@@ -97,13 +97,14 @@ impl Session {
         };
         let delete = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
         let delete = pb::RequestOp { request: Some(request_op::Request::RequestDeleteRange(delete)) };
-        ctl.within(self.channel.kv().txn(pb::TxnRequest { compare: vec![own], success: vec![delete], failure: Vec::new() })).await?;
+        ctl.within(self.channel.txn(pb::TxnRequest { compare: vec![own], success: vec![delete], failure: Vec::new() })).await?;
         Ok(())
     }
 
     /// The lease is of no use any more.
     pub async fn end(&self, ctl: &Ctl) -> Outcome {
-        ctl.within(self.channel.lease().lease_revoke(pb::LeaseRevokeRequest { id: self.lease })).await.map(|_| ())
+        let revoke = || async { self.channel.lease().lease_revoke(pb::LeaseRevokeRequest { id: self.lease }).await };
+        ctl.within(self.channel.logged_in(revoke)).await.map(|_| ())
     }
 }
 
@@ -115,17 +116,18 @@ pub struct Entry {
 /// Returns when the lease is gone, or when it must be taken to be.
 async fn keep(channel: &Channel, id: i64, ttl_s: i64) {
     let life = std::time::Duration::from_secs(u64::try_from(ttl_s).unwrap_or(1));
-    let mut renewed = base::clock::monotonic();
-    loop {
+    let renewed = || async {
         tokio::time::sleep(lease::third(ttl_s)).await;
-        match tokio::time::timeout(life, lease::renew(channel, id)).await {
-            Ok(Ok(answer)) if answer.get_ref().ttl <= 0 => return,
-            Ok(Ok(_)) => renewed = base::clock::monotonic(),
-            Ok(Err(status)) if !is_passing(&status) => return,
-            Ok(Err(_)) | Err(_) if renewed.elapsed() >= life => return,
-            Ok(Err(_)) | Err(_) => {}
+        loop {
+            match lease::renew(channel, id).await {
+                Err(status) if is_passing(&status) => channel.leave(),
+                answer => return answer.is_ok_and(|answer| answer.get_ref().ttl > 0),
+            }
+            tokio::time::sleep(lease::RENEW_AGAIN).await;
         }
-    }
+    };
+    // Its life counts from the last renewal: after that another may have the lock.
+    while tokio::time::timeout(life, renewed()).await == Ok(true) {}
 }
 
 async fn wait_for_delete(channel: Channel, request: WatchCreateRequest) -> Outcome {

@@ -191,7 +191,7 @@ async fn show(printer: Printer, channel: Channel, wanted: Wanted, mut progress: 
         if answer.events.is_empty() {
             say_line(&format!("progress notify: {revision}"));
         }
-        printer.print(&answer)?;
+        printer.print_next(&answer)?;
         if !wanted.exec.is_empty() {
             for event in &answer.events {
                 run_for(&wanted.exec, revision, event).await?;

@@ -231,3 +231,53 @@ async fn snapshots() {
     assert!(code == Some(5) && err.contains("could not open /nope/file.db.part"), "{err}");
     cluster.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_ends_with_its_reader() {
+    let cluster = Cluster::start().await;
+    cluster.ok("put k 1").await;
+    let mut watch = cluster.goes_on(&["watch", "k", "--rev=2"]);
+    watch.shows(&["PUT", "k", "1"]).await;
+    drop(watch.lines);
+    cluster.ok("put k 2").await;
+    assert_eq!(watch.child.wait().await.unwrap().code(), Some(141));
+    cluster.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_lost_his_place_runs_nothing() {
+    let cluster = Cluster::start().await;
+    cluster.ok("put job/first x").await;
+    let mut keys = cluster.goes_on(&["watch", "job/", "--prefix", "--rev=3"]);
+    let mut waiting = cluster.goes_on(&["lock", "job", "--ttl=600", "echo", "ran"]);
+    keys.shows(&["PUT"]).await;
+    cluster.ok(&format!("lease revoke {}", keys.line().await.trim_start_matches("job/"))).await;
+    cluster.ok("del job/first").await;
+    assert_eq!(waiting.lines.next_line().await.unwrap(), None);
+    let output = waiting.child.wait_with_output().await.unwrap();
+    assert_eq!((output.status.code(), &output.stderr[..]), (Some(1), &b"Error: mutex: session is expired\n"[..]));
+    cluster.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_outlive_their_tokens() {
+    let (source, target) = (Cluster::start().await, Cluster::start().await);
+    target.ok("user add root:root").await;
+    target.ok("auth enable").await;
+    source.ok("put a 1").await;
+    let _mirror = source.goes_on(&["make-mirror", "--dial-timeout=1m", "--dest-user=root:root", &target.endpoint]);
+    let root = |words: &[&str]| target.goes_on(&[&["--dial-timeout=1m", "--user=root:root"], words].concat());
+    let mut copy = root(&["watch", "a", "--rev=1"]);
+    copy.shows(&["PUT", "a", "1"]).await;
+    let mut lock = root(&["lock", "job", "--ttl=600"]);
+    lock.line().await;
+    // That ends all tokens of the user.
+    let mut change = root(&["user", "passwd", "root", "--interactive=false", "--command-timeout=1m"]);
+    change.types("root\n").await;
+    change.shows(&["Password updated"]).await;
+    assert_eq!(lock.interrupt().await, Some(0));
+    source.ok("put a 2").await;
+    copy.shows(&["PUT", "a", "2"]).await;
+    source.server.stop().await;
+    target.server.stop().await;
+}

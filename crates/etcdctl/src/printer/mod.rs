@@ -100,6 +100,11 @@ impl Printer {
         self.render(answer).map(|text| say(&text))
     }
 
+    /// One of answers without an end: the command ends when its reader has left (`etcdctl watch KEY | head -3`).
+    pub fn print_next(&self, answer: &dyn Answer) -> Outcome {
+        if is_heard(&self.render(answer)?) { Ok(()) } else { Err(Failure::silent(exit::NO_READER)) }
+    }
+
     pub fn render(&self, answer: &dyn Answer) -> Outcome<Vec<u8>> {
         let mut page = Page::default();
         let known = match self.format {
@@ -137,10 +142,7 @@ impl Printer {
 
 /// Writes to standard output at once. A reader that has left (`etcdctl get | head`) is no error.
 pub fn say(text: &[u8]) {
-    let mut out = std::io::stdout().lock();
-    if let Err(error) = out.write_all(text).and_then(|()| out.flush()) {
-        note_fault(&error);
-    }
+    is_heard(text);
 }
 
 /// Prints a line to standard output.
@@ -148,11 +150,15 @@ pub fn say_line(text: &str) {
     say(format!("{text}\n").as_bytes());
 }
 
-/// Nothing can be told to a reader that is gone; any other fault of standard output is told on the other one.
-fn note_fault(error: &std::io::Error) {
-    if error.kind() != std::io::ErrorKind::BrokenPipe {
-        eprintln!("Error: standard output: {error}");
+/// Writes; whether there still is a reader. Any other fault of standard output is told on the other one.
+fn is_heard(text: &[u8]) -> bool {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(text).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return false,
+        Err(error) => eprintln!("Error: standard output: {error}"),
+        Ok(()) => {}
     }
+    true
 }
 
 #[cfg(test)]
