@@ -29,6 +29,9 @@ pub fn data(options: &AuthOptions) -> BTreeMap<String, String> {
         ("extra-headers-prefix", &options.requestheader_extra_headers_prefix),
     ];
     data.extend(lists.map(|(name, list)| (format!("requestheader-{name}"), serde_json::json!(list).to_string())));
+    if !options.requestheader_uid_headers.is_empty() {
+        data.insert("requestheader-uid-headers".into(), serde_json::json!(options.requestheader_uid_headers).to_string());
+    }
     data
 }
 
@@ -46,4 +49,20 @@ pub async fn publish(client: &Client, wanted: &BTreeMap<String, String>) -> Resu
     }
     data.extend(wanted.clone());
     api.replace(NAME, &PostParams::default(), &found).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_header_of_uids_is_told_where_there_is_one() {
+        let authority = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(authority.path(), "pem").unwrap();
+        let mut options = AuthOptions { requestheader_client_ca_file: Some(authority.path().into()), ..AuthOptions::default() };
+        options.requestheader_uid_headers.clear();
+        assert_eq!(data(&options).get("requestheader-uid-headers"), None);
+        options.requestheader_uid_headers.push("X-Remote-Uid".into());
+        assert_eq!(data(&options)["requestheader-uid-headers"], r#"["X-Remote-Uid"]"#);
+    }
 }

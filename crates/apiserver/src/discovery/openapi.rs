@@ -46,11 +46,13 @@ pub struct OpenApi {
     table: Arc<Table>,
     merged: Arc<Merged>,
     made: Mutex<HashMap<(String, Form), Kept>>,
+    /// Held while `/openapi/v2` is made: after a new definition many ask at once, and each would take seconds and the memory of all schemas.
+    making: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl OpenApi {
     pub fn new(table: Arc<Table>, merged: Arc<Merged>) -> Self {
-        Self { table, merged, made: Mutex::default() }
+        Self { table, merged, made: Mutex::default(), making: Arc::default() }
     }
 
     /// `path` without a trailing slash, below `/openapi`.
@@ -78,15 +80,18 @@ impl OpenApi {
 
     async fn document(self: &Arc<Self>, path: String, form: Form) -> Result<Option<Arc<Packed>>, StatusError> {
         let key = (path, form);
+        let is_whole = key.0 == "/openapi/v2";
+        let turn = if is_whole { Some(self.making.clone().lock_owned().await) } else { None };
         if let Some(found) = self.made.lock().get(&key).filter(|kept| kept.until.is_none_or(|until| base::clock::monotonic() < until)) {
             return Ok(Some(found.document.clone()));
         }
-        let has_others = key.0 == "/openapi/v2" && !self.merged.is_empty();
+        let has_others = is_whole && !self.merged.is_empty();
         let until = has_others.then(|| base::clock::monotonic() + OTHERS_KEPT);
         // Seconds of work in an unoptimised build: not on a thread that serves others.
         let others = if has_others { self.merged.described().await } else { Vec::new() };
         let this = self.clone();
         let made = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
             let Some(bytes) = make(&this.table, &this.merged, &key.0, form, &others) else { return Ok(None) };
             let packed = Arc::new(pack(&bytes)?);
             this.made.lock().insert(key, Kept { document: packed.clone(), until });
@@ -157,5 +162,13 @@ mod tests {
         check("application/json", false);
         check("*/*", false);
         check("", false);
+    }
+
+    #[tokio::test]
+    async fn those_who_ask_at_once_share_one_document() {
+        let api = Arc::new(OpenApi::new(Arc::new(Table::new(&[])), Arc::default()));
+        let ask = async || api.document("/openapi/v2".into(), Form::Json).await.unwrap().unwrap();
+        let (one, other) = tokio::join!(ask(), ask());
+        assert!(Arc::ptr_eq(&one, &other));
     }
 }

@@ -111,6 +111,7 @@ fn is_resource(rule: &ResourcePolicyRule, asked: &Attributes<'_>) -> bool {
 }
 
 fn is_path(rule: &NonResourcePolicyRule, asked: &Attributes<'_>) -> bool {
-    let is_below = |wanted: &String| wanted.strip_suffix('*').is_some_and(|start| start.ends_with('/') && asked.path.starts_with(start));
+    // With or without a star at its end, a path stands for all below it.
+    let is_below = |wanted: &String| asked.path.strip_prefix(wanted.trim_end_matches(['*', '/'])).is_some_and(|rest| rest.starts_with('/'));
     has(&rule.verbs, asked.verb) && (has(&rule.non_resource_urls, asked.path) || rule.non_resource_urls.iter().any(is_below))
 }

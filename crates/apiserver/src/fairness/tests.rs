@@ -47,7 +47,8 @@ async fn requests_find_their_flow_schema() {
     check(&user("jane", &[]), "list", ("", "pods", ""), "global-default");
     let nobody = UserInfo { name: "system:anonymous".into(), groups: vec!["system:unauthenticated".into()], ..UserInfo::default() };
     assert_eq!(flow(&fairness, &Attributes::of_path(&nobody, "get", "/readyz")), "probes");
-    assert_eq!(flow(&fairness, &Attributes::of_path(&nobody, "get", "/readyz/ping")), "global-default");
+    assert_eq!(flow(&fairness, &Attributes::of_path(&nobody, "get", "/readyz/ping")), "probes");
+    assert_eq!(flow(&fairness, &Attributes::of_path(&nobody, "get", "/readyzes")), "global-default");
     assert_eq!(flow(&fairness, &Attributes::of_path(&UserInfo::default(), "get", "/")), "catch-all");
 }
 

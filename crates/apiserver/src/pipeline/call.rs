@@ -123,13 +123,12 @@ pub fn dry_run<'a>(values: impl Iterator<Item = &'a str>) -> Result<bool, Status
 pub fn attributes<'a>(path: &'a Path, verb: &'a str, user: &'a UserInfo, raw: &'a str, query: &'a Query) -> Attributes<'a> {
     let field_selector = query.get("fieldSelector").unwrap_or_default();
     let mut name = path.name.as_deref().unwrap_or_default();
-    if name.is_empty() && matches!(verb, "list" | "watch" | "deletecollection") {
-        // A selector of one name counts as that name (requestinfo.go).
-        name = field_selector.strip_prefix("metadata.name=").filter(|n| !n.contains([',', '=', '\\'])).unwrap_or_default();
-    }
     let mut namespace = path.namespace.as_deref().unwrap_or_default();
     if path.resource == "namespaces" && path.group.is_empty() {
         namespace = name;
+    }
+    if name.is_empty() && matches!(verb, "list" | "watch") {
+        name = selected_name(field_selector).unwrap_or_default();
     }
     Attributes {
         user,
@@ -147,10 +146,41 @@ pub fn attributes<'a>(path: &'a Path, verb: &'a str, user: &'a UserInfo, raw: &'
     }
 }
 
+/// A selector that lets one name pass counts as that name (requestinfo.go). Where something is escaped, a comma may not end a term.
+fn selected_name(selector: &str) -> Option<&str> {
+    let value = selector.split(',').find_map(|term| term.strip_prefix("metadata.name="))?;
+    Some(value.strip_prefix('=').unwrap_or(value)).filter(|name| !name.contains('=') && !selector.contains('\\'))
+}
+
 /// 403 in upstream's words (apiserver/pkg/endpoints/handlers/responsewriters/errors.go).
 pub fn authorize<'a>(core: &'a Core, asked: &'a Attributes<'a>) -> BoxFuture<'a, Result<(), StatusError>> {
     Box::pin(async move {
         let decision = core.auth.authorizer.authorize(asked).await;
         if decision.is_allowed() { Ok(()) } else { Err(crate::auth::forbidden(asked, decision.reason())) }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selector_may_name_the_object_of_a_read() {
+        let check = |raw: &str, verb: &str, selector: &str, expected: (&str, &str)| {
+            let (path, user) = (crate::pipeline::route::parse(raw).unwrap(), UserInfo::default());
+            let query = Query::parse(Some(&format!("fieldSelector={selector}")));
+            let asked = attributes(&path, verb, &user, raw, &query);
+            assert_eq!((asked.namespace, asked.name), expected, "{verb} {raw} {selector}");
+        };
+        let secrets = "/api/v1/namespaces/n/secrets";
+        for selector in ["metadata.name=a", "metadata.name==a", "metadata.name=a,metadata.namespace=n", "type=t,metadata.name=a"] {
+            check(secrets, "watch", selector, ("n", "a"));
+        }
+        for selector in ["", "metadata.name!=a", r"type!=t\,metadata.name=a", "metadata.name===a"] {
+            check(secrets, "list", selector, ("n", ""));
+        }
+        check(secrets, "deletecollection", "metadata.name=a", ("n", ""));
+        check("/api/v1/namespaces", "list", "metadata.name=a", ("", "a"));
+        check("/api/v1/namespaces/a", "get", "", ("a", "a"));
+    }
 }

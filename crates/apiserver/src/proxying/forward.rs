@@ -1,7 +1,7 @@
 //! One request sent on over a connection of its own, its answer or its upgraded bytes sent back.
 
 use api::{Reason, StatusError};
-use http::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{AUTHORIZATION, CONNECTION, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -49,10 +49,21 @@ pub async fn relay(
     let upgrades = stream::upgrade::requested(request.headers()).is_some();
     let ours = upgrades.then(|| Ours::of(&mut request, core.options.connections.max_connection_bytes_per_sec));
     clean(request.headers_mut(), upgrades);
+    join_cookies(request.headers_mut());
     let host = HeaderValue::from_str(host.filter(|host| !host.is_empty()).unwrap_or(&target.authority())).map_err(StatusError::internal)?;
     request.headers_mut().insert(HOST, host);
     let response = send_as_is(&core.tasks, target, request).await?;
     passed_on(&core.tasks, ours, response)
+}
+
+/// HTTP/2 brings each cookie in a header of its own; servers of HTTP/1.1 expect one for all.
+fn join_cookies(headers: &mut HeaderMap) {
+    let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1
+        && let Ok(all) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        headers.insert(COOKIE, all);
+    }
 }
 
 /// The client's connection, if it asks for another protocol.
@@ -138,5 +149,17 @@ pub fn as_status(code: u16, text: &str, resource: &str, name: &str) -> StatusErr
             StatusError::new(Reason::InternalError, message)
         }
         _ => StatusError::internal(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cookies_go_on_in_one_header() {
+        let mut headers = HeaderMap::from_iter(["a=1", "b=2"].map(|cookie| (COOKIE, HeaderValue::from_static(cookie))));
+        join_cookies(&mut headers);
+        assert_eq!(headers.get_all(COOKIE).iter().collect::<Vec<_>>(), ["a=1; b=2"]);
     }
 }

@@ -23,6 +23,8 @@ use crate::pipeline::{self, Core};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests at once in one HTTP/2 connection.
 const STREAMS: u32 = 250;
+/// All headers of a request, with its query (upstream: MaxHeaderBytes). Tokens of users in many groups are long, and so are selectors of sets.
+const HEADER_BYTES: u32 = 1 << 20;
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -134,6 +136,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
         http2
             .timer(TokioTimer::new())
             .max_concurrent_streams(if streams == 0 { STREAMS } else { streams })
+            .max_header_list_size(HEADER_BYTES)
             .initial_stream_window_size(256 * 1024)
             .initial_connection_window_size(1024 * 1024)
             .keep_alive_interval(Duration::from_secs(30))

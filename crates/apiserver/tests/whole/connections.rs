@@ -146,3 +146,13 @@ async fn a_refusal_waits_a_moment_for_the_body() {
     assert_eq!(sender.send_request(request).await.unwrap().status(), 401);
     assert!(started.elapsed() >= Duration::from_millis(100));
 }
+
+#[tokio::test]
+async fn headers_of_http2_may_be_long() {
+    let listening = listen(|_| ()).await;
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), listening.connect("h2").await).await.unwrap();
+    tokio::spawn(connection);
+    let request = Request::get(format!("https://x{MAPS}?labelSelector=a+in+({}b)", "value,".repeat(5000)));
+    let request = request.header("authorization", "Bearer secret").body(Full::<Bytes>::default()).unwrap();
+    assert_eq!(sender.send_request(request).await.unwrap().status(), 200);
+}
