@@ -239,7 +239,7 @@ impl ApiServer {
             tracing::warn!(%error, "the kubernetes service cannot be made yet");
         }
         core.health.bootstrapped.store(true, Ordering::Release);
-        let (keeper, defined) = (client.clone(), core.objects.clone());
+        let (keeper, defined) = (client.clone(), core.clone());
         tasks.spawn_restarting("apiserver-definitions", move || definitions::keep(keeper.clone(), defined.clone()));
         let (keeper, configured, fairness) = (client.clone(), core.objects.clone(), core.fairness.clone());
         tasks.spawn_restarting("apiserver-fairness", move || fairness::keep(keeper.clone(), configured.clone(), fairness.clone()));

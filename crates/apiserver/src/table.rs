@@ -2,6 +2,7 @@
 //! by `crate::definitions`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use hashbrown::HashMap;
 use kinds::selecting::SelectableFields;
@@ -17,15 +18,31 @@ pub struct Resource {
     pub collection: Option<Arc<Collection>>,
     /// `apps/v1`.
     pub api_version: String,
+    pub list_kind: String,
     /// What field selectors may name.
     pub fields: SelectableFields,
     /// Where only a webhook can turn its versions into each other.
     pub converter: Option<Arc<Converter>>,
+    /// The revision at which its definition changed or went; one for all rows that are made of the same spec.
+    pub end: Arc<AtomicI64>,
 }
 
 impl Resource {
     pub fn new(row: RowRef, collection: Option<Arc<Collection>>) -> Self {
-        Self { collection, api_version: row.info().api_version(), fields: SelectableFields::of(&*row), converter: None, row }
+        Self {
+            collection,
+            api_version: row.info().api_version(),
+            list_kind: format!("{}List", row.info().kind),
+            fields: SelectableFields::of(&*row),
+            converter: None,
+            end: Arc::new(AtomicI64::new(i64::MAX)),
+            row,
+        }
+    }
+
+    /// From when on it is served no more, or with another schema.
+    pub fn ended(&self) -> Option<i64> {
+        Some(self.end.load(Ordering::Acquire)).filter(|revision| *revision < i64::MAX)
     }
 
     pub fn info(&self) -> &'static KindInfo {
@@ -66,11 +83,16 @@ impl Table {
     /// One more row, with its collection.
     pub fn add(&mut self, resource: Arc<Resource>) {
         let info = resource.info();
+        self.hold(&resource);
+        self.all.push(resource.clone());
+        self.groups.entry(info.group).or_default().entry(info.version).or_default().insert(info.resource, resource);
+    }
+
+    /// Its collection alone.
+    pub fn hold(&mut self, resource: &Resource) {
         if let Some(collection) = resource.collection.clone() {
             self.collections.entry(collection.row.info().storage_prefix).or_insert(collection);
         }
-        self.all.push(resource.clone());
-        self.groups.entry(info.group).or_default().entry(info.version).or_default().insert(info.resource, resource);
     }
 
     pub fn all(&self) -> &[Arc<Resource>] {

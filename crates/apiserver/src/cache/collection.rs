@@ -303,6 +303,11 @@ impl Collection {
         self.wakes.subscribe_to(field, value)
     }
 
+    /// Wakes all watches, though no object has changed.
+    pub fn wake(&self) {
+        self.wakes.reset();
+    }
+
     /// Forgets history that has become too old. To be called more often than `MAX_AGE`, so that no watch is left behind.
     pub fn trim(&self) {
         let mut state = self.state.write();

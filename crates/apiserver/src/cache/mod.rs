@@ -56,6 +56,11 @@ impl Cache {
         self.others.iter().find(|(prefixes, _)| prefixes.contains(&collection.prefix)).map_or(&self.main, |(_, source)| source)
     }
 
+    /// The store of definitions and their objects, and of all else that has none of its own.
+    pub fn main(&self) -> &Source {
+        &self.main
+    }
+
     /// All stores, that of most resources first.
     pub fn sources(&self) -> impl Iterator<Item = &Arc<Source>> {
         std::iter::once(&self.main).chain(self.others.iter().map(|(_, source)| source))
@@ -134,7 +139,7 @@ impl Cache {
     }
 
     async fn pump(&self, source: &Source, mut watch: Box<dyn Watch>) -> KvError {
-        let mut trim = tokio::time::interval(TRIM_EVERY);
+        let (mut trim, mut keys) = (tokio::time::interval(TRIM_EVERY), source.storage.key_changes());
         loop {
             tokio::select! {
                 next = watch.next() => match next {
@@ -155,11 +160,27 @@ impl Cache {
                         return error;
                     }
                 }
+                Ok(()) = keys.changed() => match self.read_again(source).await {
+                    Ok(()) => {}
+                    Err(error @ KvError::Compacted { .. }) => return error,
+                    Err(error) => tracing::error!(%error, "objects that no key fitted cannot be read again with the new keys"),
+                },
                 _ = trim.tick() => {
                     self.tables.now().collections().filter(|collection| self.holds(source, collection)).for_each(|collection| collection.trim());
                 }
             }
         }
+    }
+
+    /// Loads the collections anew that have objects which could not be read.
+    async fn read_again(&self, source: &Source) -> Result<(), KvError> {
+        let table = self.tables.now();
+        for collection in table.collections() {
+            if self.holds(source, collection) && collection.unreadable(|_| true).is_some() {
+                fill(source, collection, source.revision()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// A definition changes the table for what comes after it.
@@ -168,25 +189,15 @@ impl Cache {
         let is_definition = |event: &StoreEvent| self.defines(source) && event.kv.key.starts_with(definitions::PREFIX.as_bytes());
         while let Some(at) = rest.iter().position(is_definition) {
             self.apply_to(&self.tables.now(), source, &rest[..at]);
-            for collection in self.tables.learn(&rest[at]) {
-                self.fill(&collection, rest[at].kv.mod_revision).await?;
+            // Another server may have written there, or a former definition left something. Nobody may see it empty meanwhile.
+            if let Some(collection) = self.tables.learn(&rest[at]) {
+                fill(source, &collection, rest[at].kv.mod_revision).await?;
             }
+            self.tables.publish();
             self.apply_to(&self.tables.now(), source, &rest[at..=at]);
             rest = &rest[at + 1..];
         }
         self.apply_to(&self.tables.now(), source, rest);
-        Ok(())
-    }
-
-    /// Gives a new collection what the store held for it at `revision`: another server may have written there, or a former definition left it.
-    async fn fill(&self, collection: &Collection, revision: i64) -> Result<(), KvError> {
-        let request = RangeRequest::new(KeyRange::prefix(collection.prefix.clone())).at(revision);
-        let found = self.main.storage.range(request).await?;
-        let entries = found
-            .kvs
-            .iter()
-            .filter_map(|kv| Some(read(collection, kv, std::str::from_utf8(&kv.key).ok()?.get(collection.prefix.len()..)?)));
-        collection.reset(entries.collect(), revision);
         Ok(())
     }
 
@@ -210,6 +221,16 @@ impl Cache {
         let key = std::str::from_utf8(key).ok()?.strip_prefix(ROOT)?;
         table.collection_of(key).filter(|(collection, _)| self.holds(source, collection))
     }
+}
+
+/// Gives a collection what the store held for it at `revision`.
+async fn fill(source: &Source, collection: &Collection, revision: i64) -> Result<(), KvError> {
+    let request = RangeRequest::new(KeyRange::prefix(collection.prefix.clone())).at(revision);
+    let found = source.storage.range(request).await?;
+    let entries =
+        found.kvs.iter().filter_map(|kv| Some(read(collection, kv, std::str::from_utf8(&kv.key).ok()?.get(collection.prefix.len()..)?)));
+    collection.reset(entries.collect(), revision);
+    Ok(())
 }
 
 /// Ranges of about `PAGE` keys that make up all. They can be read beside each other; and for a page that is asked for by a limit, a store counts all that follows.

@@ -1,71 +1,64 @@
 //! Deletes the objects of a deleted definition, then lets it go (apiextensions-apiserver/pkg/controller/finalizer/crd_finalizer.go).
 
+use std::sync::Arc;
+
+use api::StatusError;
 use client::Api;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kinds::rows::apiextensions::CLEANUP_FINALIZER;
-use kube::Client;
-use kube::api::{ApiResource, DeleteParams, ListParams, PartialObjectMeta, PostParams};
+use kube::api::PostParams;
 
 use super::naming::{Moment, set};
+use crate::pipeline::{Core, purge};
+
+/// So many objects are deleted in one step, while other definitions wait, and so many of them at once.
+const STEP: usize = 1000;
+const AT_ONCE: usize = 16;
 
 pub fn is_due(definition: &CustomResourceDefinition) -> bool {
     let finalizers = definition.metadata.finalizers.iter().flatten();
     definition.metadata.deletion_timestamp.is_some() && finalizers.into_iter().any(|name| name == CLEANUP_FINALIZER)
 }
 
-/// Whether the definition is free to go; otherwise objects are still held by their own finalizers.
+/// Whether the definition is free to go; otherwise its condition says why not.
 pub async fn step(
-    client: &Client,
+    core: &Arc<Core>,
     api: &Api<CustomResourceDefinition>,
-    definition: &CustomResourceDefinition,
+    mut definition: CustomResourceDefinition,
 ) -> Result<bool, kube::Error> {
-    if delete_objects(client, definition).await? > 0 {
+    let name = super::name_of(&definition).to_owned();
+    let (value, reason, message) = match delete_objects(core, &name).await {
+        Ok(0) => ("False", "InstanceDeletionCompleted", "removed all instances".to_owned()),
+        Ok(_) => ("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress".to_owned()),
+        Err(error) => ("True", "InstanceDeletionFailed", format!("could not issue all deletes: {}", error.message())),
+    };
+    let status = definition.status.get_or_insert_default();
+    // Not for another message alone: each write is a reason to try again at once.
+    if !status.conditions.iter().flatten().any(|condition| condition.reason.as_deref() == Some(reason)) {
+        set(status, "Terminating", value, reason, &message, &Moment { now: super::now(), generation: definition.metadata.generation });
+        definition = api.replace_status(&name, &PostParams::default(), &definition).await?;
+    }
+    if value == "True" {
         return Ok(false);
     }
-    let name = definition.metadata.name.as_deref().unwrap_or_default();
-    let mut last = definition.clone();
-    let status = last.status.get_or_insert_default();
-    let moment = Moment { now: super::now(), generation: definition.metadata.generation };
-    set(status, "Terminating", "False", "InstanceDeletionCompleted", "removed all instances", &moment);
-    let mut last = api.replace_status(name, &PostParams::default(), &last).await?;
-    last.metadata.finalizers.get_or_insert_default().retain(|name| name != CLEANUP_FINALIZER);
-    api.replace(name, &PostParams::default(), &last).await?;
+    definition.metadata.finalizers.get_or_insert_default().retain(|name| name != CLEANUP_FINALIZER);
+    api.replace(&name, &PostParams::default(), &definition).await?;
     Ok(true)
 }
 
-/// How many there were.
-async fn delete_objects(client: &Client, definition: &CustomResourceDefinition) -> Result<usize, kube::Error> {
-    let spec = &definition.spec;
-    let accepted = definition.status.as_ref().and_then(|status| status.accepted_names.as_ref()).unwrap_or(&spec.names);
-    // One that is not served has no objects that anybody could have made.
-    let served = spec.versions.iter().filter(|version| version.served).max_by_key(|version| version.storage);
-    let Some(version) = served.filter(|_| super::naming::is_true(definition, "Established")) else { return Ok(0) };
-    let resource = ApiResource {
-        group: spec.group.clone(),
-        version: version.name.clone(),
-        api_version: format!("{}/{}", spec.group, version.name),
-        kind: accepted.kind.clone(),
-        plural: accepted.plural.clone(),
-    };
-    let everywhere: Api<PartialObjectMeta> = Api::all_with(client.clone(), &resource);
-    let found = match everywhere.list(&ListParams::default()).await {
-        // It is served no longer.
-        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(0),
-        found => found?.items,
-    };
-    for object in &found {
-        if object.metadata.deletion_timestamp.is_some() {
-            continue;
-        }
-        let name = object.metadata.name.as_deref().unwrap_or_default();
-        let one: Api<PartialObjectMeta> = match &object.metadata.namespace {
-            Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
-            None => everywhere.clone(),
-        };
-        match one.delete(name, &DeleteParams::default()).await {
-            Err(kube::Error::Api(status)) if status.reason == "NotFound" => {}
-            done => done?,
-        }
+/// How many there were. Not by their path: no version may be served any more, or somebody else may answer there.
+async fn delete_objects(core: &Arc<Core>, name: &str) -> Result<usize, StatusError> {
+    core.cache.main().reach_newest().await?;
+    let Some(resource) = core.table.stored(name) else { return Ok(0) };
+    let Some(collection) = &resource.collection else { return Ok(0) };
+    if let Some(cause) = collection.unreadable(|_| true) {
+        return Err(StatusError::internal(cause));
     }
-    Ok(found.len())
+    let count = collection.size().0;
+    let (found, _) = collection.list("", "", |entry| !entry.is_being_deleted(), STEP);
+    let deletes: Vec<_> = found.iter().map(|entry| purge(core, &resource, entry).boxed()).collect();
+    let mut deletes = futures::stream::iter(deletes).buffered(AT_ONCE);
+    while deletes.try_next().await?.is_some() {}
+    Ok(count)
 }

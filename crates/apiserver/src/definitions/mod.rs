@@ -2,30 +2,28 @@
 //! are deleted. What is served is still the one pipeline's.
 
 mod finalize;
+mod keeper;
 mod naming;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
-use client::Api;
 use codec::Codec;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, CustomResourceDefinitionSpec};
 use kinds::custom::{CustomRow, rows_of};
 use kinds::{Row, RowRef};
-use kube::Client;
-use kube::api::PostParams;
 use parking_lot::{Mutex, RwLock};
 use store::{Event, EventKind, KeyValue};
 
-use crate::cache::{Collection, Objects};
+pub use keeper::keep;
+
+use crate::cache::Collection;
 use crate::conversion::Converter;
 use crate::table::{Resource, Table};
 
 /// Where definitions are in the store.
 pub const PREFIX: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/";
-/// What could not be done is tried again after this time, though nothing changed.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// The table as it is now: the built-in rows and those of definitions.
 pub struct Tables {
@@ -38,13 +36,18 @@ pub struct Tables {
 struct Defined {
     /// By the definition's name.
     served: BTreeMap<String, Served>,
+    /// Since the last table was made.
+    has_changed: bool,
+    /// Rows whose watches are to end when the next table holds, each with its last revision.
+    ended: Vec<(Arc<Resource>, i64)>,
 }
 
 /// An established definition.
 struct Served {
     /// Rows are made again when this changes.
     made_of: (CustomResourceDefinitionSpec, Option<serde_json::Value>, bool),
-    collection: Arc<Collection>,
+    /// The version that is stored, which need not be served.
+    stored: Arc<Resource>,
     resources: Vec<Arc<Resource>>,
 }
 
@@ -66,80 +69,111 @@ impl Tables {
             defined.forget(&name, 0);
         }
         for definition in &found {
-            defined.take(definition, 0);
+            defined.take(definition, 0, &self.built_in);
         }
-        self.publish(&defined);
+        drop(defined);
+        self.publish();
     }
 
-    /// Takes over one change. Gives the collections that are new, still empty.
-    pub fn learn(&self, event: &Event) -> Vec<Arc<Collection>> {
+    /// Takes over one change, which holds after `publish`. Gives the collection if it is new, still empty.
+    pub fn learn(&self, event: &Event) -> Option<Arc<Collection>> {
         let mut defined = self.defined.lock();
         let revision = event.kv.mod_revision;
-        let new = if event.kind == EventKind::Delete {
+        if event.kind == EventKind::Delete {
             let key = String::from_utf8_lossy(&event.kv.key);
             defined.forget(key.strip_prefix(PREFIX).unwrap_or_default(), revision);
             None
         } else {
-            decode(&event.kv).and_then(|definition| defined.take(&definition, revision))
-        };
-        self.publish(&defined);
-        new.into_iter().collect()
+            decode(&event.kv).and_then(|definition| defined.take(&definition, revision, &self.built_in))
+        }
     }
 
-    fn publish(&self, defined: &Defined) {
-        let mut now = self.now.write();
-        let wanted: Vec<&Arc<Resource>> = defined.served.values().flat_map(|served| &served.resources).collect();
-        let had = &now.all()[self.built_in.all().len()..];
-        if had.len() == wanted.len() && had.iter().zip(&wanted).all(|(a, b)| Arc::ptr_eq(a, b)) {
+    pub fn publish(&self) {
+        let mut defined = self.defined.lock();
+        if !std::mem::take(&mut defined.has_changed) {
             return;
         }
         let mut table = Table::clone(&self.built_in);
-        wanted.into_iter().for_each(|resource| table.add(resource.clone()));
-        *now = Arc::new(table);
+        for served in defined.served.values() {
+            // The cache follows it while no version is served, too.
+            table.hold(&served.stored);
+            served.resources.iter().for_each(|resource| table.add(resource.clone()));
+        }
+        *self.now.write() = Arc::new(table);
+        // Afterwards: who comes again must find the new rows.
+        for (resource, revision) in defined.ended.drain(..) {
+            resource.end.store(revision, Ordering::Release);
+            resource.collection.as_ref().inspect(|collection| collection.wake());
+        }
+    }
+
+    /// The row that reaches the objects of an established definition, whatever is served.
+    fn stored(&self, name: &str) -> Option<Arc<Resource>> {
+        self.defined.lock().served.get(name).map(|served| served.stored.clone())
     }
 }
 
 impl Defined {
     fn forget(&mut self, name: &str, revision: i64) {
         if let Some(served) = self.served.remove(name) {
-            // Running watches end.
-            served.collection.reset(Vec::new(), revision);
+            self.ended.push((served.stored, revision));
+            self.has_changed = true;
         }
     }
 
-    fn take(&mut self, definition: &CustomResourceDefinition, revision: i64) -> Option<Arc<Collection>> {
+    fn take(&mut self, definition: &CustomResourceDefinition, revision: i64, built_in: &Table) -> Option<Arc<Collection>> {
         let name = name_of(definition);
-        if !naming::is_true(definition, "Established") {
+        // Its objects would be those of a built-in resource.
+        let overlaps = built_in.collection_of(&format!("{}/{}/", definition.spec.group, definition.spec.names.plural)).is_some();
+        if overlaps || !naming::is_true(definition, "Established") {
             self.forget(name, revision);
             return None;
         }
         let accepted = definition.status.as_ref().and_then(|status| serde_json::to_value(&status.accepted_names).ok());
         let made_of = (definition.spec.clone(), accepted, definition.metadata.deletion_timestamp.is_some());
-        let old = self.served.remove(name);
-        let old = match old {
-            Some(old) if old.made_of == made_of => {
-                self.served.insert(name.to_owned(), old);
-                return None;
-            }
-            old => old,
-        };
+        if self.served.get(name).is_some_and(|old| old.made_of == made_of) {
+            return None;
+        }
         let rows = rows_of(definition);
         let is_owner = |row: &CustomRow| row.info().stored_as.is_some_and(|(_, version, _)| version == row.info().version);
-        let owner = rows.iter().find(|(row, _)| is_owner(row))?.0.clone();
-        let fresh = Arc::new(Collection::new(RowRef::Defined(owner)));
-        let kept = old.map(|old| old.collection).filter(|kept| kept.field_names == fresh.field_names);
+        let owner = RowRef::Defined(rows.iter().find(|(row, _)| is_owner(row))?.0.clone());
+        let old = self.served.remove(name);
+        let fresh = Arc::new(Collection::new(owner.clone()));
+        let kept = old.as_ref().and_then(|old| old.stored.collection.clone()).filter(|kept| kept.field_names == fresh.field_names);
         let is_new = kept.is_none();
         let collection = kept.unwrap_or(fresh);
-        let served = rows.into_iter().filter(|(_, is_served)| *is_served);
-        let converter = Converter::of(definition);
+        let mut stored = Resource { converter: Converter::of(definition), ..Resource::new(owner, Some(collection.clone())) };
+        let names = definition.status.as_ref().and_then(|status| status.accepted_names.as_ref());
+        if let Some(kind) = names.and_then(|names| names.list_kind.clone()).filter(|kind| !kind.is_empty()) {
+            stored.list_kind = kind;
+        }
+        match old {
+            // It is being deleted: watches stay, to see the objects go.
+            Some(old) if (&old.made_of.0, &old.made_of.1) == (&made_of.0, &made_of.1) => stored.end = old.stored.end.clone(),
+            Some(old) => self.ended.push((old.stored, revision)),
+            None => {}
+        }
+        let served = rows.into_iter().filter(|(row, is_served)| *is_served && !is_taken(built_in, row));
         let resources = served.map(|(row, _)| {
             let resource = Resource::new(RowRef::Defined(row), Some(collection.clone()));
-            Arc::new(Resource { converter: converter.clone(), ..resource })
+            Arc::new(Resource {
+                converter: stored.converter.clone(),
+                list_kind: stored.list_kind.clone(),
+                end: stored.end.clone(),
+                ..resource
+            })
         });
-        let served = Served { made_of, resources: resources.collect(), collection: collection.clone() };
-        self.served.insert(name.to_owned(), served);
+        let resources = resources.collect();
+        self.served.insert(name.to_owned(), Served { made_of, resources, stored: Arc::new(stored) });
+        self.has_changed = true;
         is_new.then_some(collection)
     }
+}
+
+/// A built-in resource keeps its path. Metrics do not: upstream has none there.
+fn is_taken(built_in: &Table, row: &CustomRow) -> bool {
+    let info = row.info();
+    info.group != crate::resource_metrics::GROUP && built_in.find(info.group, info.version, info.resource).is_some()
 }
 
 fn name_of(definition: &CustomResourceDefinition) -> &str {
@@ -152,39 +186,6 @@ fn decode(kv: &KeyValue) -> Option<CustomResourceDefinition> {
         Err(error) => {
             tracing::error!(key = %String::from_utf8_lossy(&kv.key), %error, "a definition in the store cannot be read: it is not served");
             None
-        }
-    }
-}
-
-/// Establishes definitions, and empties those that are deleted. Ends when the server does.
-pub async fn keep(client: Client, objects: Objects) {
-    let Some(mut changes) = objects.subscribe::<CustomResourceDefinition>() else { return };
-    let api: Api<CustomResourceDefinition> = Api::all(client.clone());
-    loop {
-        changes.mark_unchanged();
-        let all = objects.list::<CustomResourceDefinition>(None);
-        let mut is_done = true;
-        for definition in &all {
-            let done = match naming::plan(definition, &all, crate::definitions::now()) {
-                _ if finalize::is_due(definition) => finalize::step(&client, &api, definition).await,
-                None => Ok(true),
-                Some(status) => {
-                    let wanted = CustomResourceDefinition { status: Some(status), ..CustomResourceDefinition::clone(definition) };
-                    api.replace_status(name_of(definition), &PostParams::default(), &wanted).await.map(|_| true)
-                }
-            };
-            is_done &= done.unwrap_or_else(|error| {
-                tracing::debug!(definition = name_of(definition), %error, "a definition cannot be brought up to date yet");
-                false
-            });
-        }
-        if is_done {
-            if changes.changed().await.is_err() {
-                return;
-            }
-        } else {
-            // Either is a reason to look again.
-            _ = tokio::time::timeout(RETRY, changes.changed()).await;
         }
     }
 }
@@ -219,6 +220,7 @@ mod tests {
         let tables = Tables::new(Arc::new(Table::new(&[])));
         let rows = (1..=1000).map(|revision| {
             tables.learn(&changed(revision));
+            tables.publish();
             match &tables.now().find("sea.example.com", "v1", "boats").unwrap().row {
                 RowRef::Defined(row) => Arc::downgrade(row),
                 RowRef::BuiltIn(_) => panic!("it is a definition's"),

@@ -49,7 +49,9 @@ fn is_told_all(query: &Query) -> bool {
 }
 
 fn of_list(asked: &Attributes<'_>, query: &Query, (count, bytes): (usize, usize)) -> usize {
-    let limit = query.text("limit").and_then(|limit| limit.parse::<usize>().ok()).filter(|limit| *limit > 0).unwrap_or(count).min(count);
+    let has_pages = query.text("resourceVersion") != Some("0") || query.text("continue").is_some();
+    let limit = query.text("limit").and_then(|limit| limit.parse::<usize>().ok());
+    let limit = limit.filter(|limit| *limit > 0 && has_pages).unwrap_or(count).min(count);
     let version = query.text("resourceVersion").filter(|version| *version != "0");
     let is_page = query.text("continue").is_some() || (limit < count && version.is_some());
     let is_exact = is_page || query.text("resourceVersionMatch") == Some("Exact");
@@ -94,7 +96,8 @@ mod tests {
         check("limit=500&continue=x", "", (30_000, 60_000_000), 10);
         check("limit=5000&continue=x", "", (30_000, 60_000_000), 100);
         check("limit=500&continue=x", "spec.nodeName=a", (30_000, 60_000_000), 300);
-        check("limit=50&resourceVersion=0", "", (30_000, 60_000_000), 1);
+        check("limit=50", "", (30_000, 60_000_000), 1);
+        check("limit=50&resourceVersion=0", "", (30_000, 60_000_000), 10);
     }
 
     #[test]

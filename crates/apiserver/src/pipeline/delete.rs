@@ -1,5 +1,7 @@
 //! DELETE of one object and of a collection: preconditions, grace, finalizers (upstream: registry/rest/delete.go, registry/generic/registry/store.go).
 
+use std::sync::Arc;
+
 use api::core::v1::{Namespace, Pod};
 use api::meta::v1::{DeleteOptions, ObjectMeta, Status, StatusDetails, Time};
 use api::{Reason, StatusError};
@@ -14,11 +16,13 @@ use super::call::{Call, dry_run};
 use super::stages::{self, Step};
 use super::update::conflict;
 use super::write::{self, Put};
-use super::{body, convert, get, list};
+use super::{Core, body, convert, get, list, route};
 use crate::admission::{Draft, Operation};
 use crate::cache::{Entry, store_error};
 use crate::effects::{Claims, Effects};
+use crate::table::Resource;
 use crate::transport::body::Body;
+use crate::transport::negotiate::{Shape, View};
 use crate::transport::response::respond;
 
 const ATTEMPTS: usize = 25;
@@ -26,8 +30,17 @@ const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
 /// Kinds that answer with the deleted object instead of a Status (ReturnDeletedObject in upstream's registry).
-const RETURNS_OBJECT: &[&str] =
-    &["pods", "services", "podtemplates", "resourcequotas", "serviceaccounts", "persistentvolumes", "persistentvolumeclaims"];
+fn returns_object(call: &Call) -> bool {
+    const CORE: &[&str] =
+        &["pods", "services", "podtemplates", "resourcequotas", "serviceaccounts", "persistentvolumes", "persistentvolumeclaims"];
+    let info = call.info();
+    match info.group {
+        _ if matches!(call.resource.row, kinds::RowRef::Defined(_)) => false,
+        "" => CORE.contains(&info.resource),
+        "storage.k8s.io" => info.resource != "csistoragecapacities",
+        group => group == "resource.k8s.io",
+    }
+}
 
 pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let options = options(call, bytes)?;
@@ -39,11 +52,10 @@ pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     };
     let info = call.info();
     if let Deleted::Marked(entry) = &done {
-        let waits = options.propagation_policy.as_deref() == Some("Foreground") || options.orphan_dependents == Some(false);
-        return get::reply(call, if waits { 202 } else { 200 }, entry).await;
+        return get::reply(call, if options.orphan_dependents == Some(false) { 202 } else { 200 }, entry).await;
     }
     let Deleted::Gone(entry, uid) = done else { return Err(StatusError::internal("a delete without an outcome")) };
-    if info.group.is_empty() && RETURNS_OBJECT.contains(&info.resource) {
+    if returns_object(call) {
         return get::reply(call, 200, &entry).await;
     }
     let text = |s: &str| (!s.is_empty()).then(|| s.to_owned());
@@ -55,7 +67,7 @@ pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
         ..StatusDetails::default()
     };
     let status = Status { status: Some("Success".into()), details: Some(details), ..Status::default() };
-    let view = crate::transport::negotiate::View { shape: crate::transport::negotiate::Shape::Object, ..call.view };
+    let view = View { shape: Shape::Object, ..call.view };
     Ok(respond(200, HeaderValue::from_static(view.media.content_type()), super::encode::media(status.encode().into(), view)?))
 }
 
@@ -73,6 +85,28 @@ pub async fn delete_collection(call: &mut Call, bytes: &Bytes) -> Result<Respons
         }
     }
     list::reply(call, found).await
+}
+
+/// Deletes an object whose definition goes. Admission is not asked: the webhook that guarded it has often gone before.
+pub async fn purge(core: &Arc<Core>, resource: &Arc<Resource>, entry: &Entry) -> Result<(), StatusError> {
+    let call = Call {
+        core: core.clone(),
+        resource: resource.clone(),
+        path: route::Path { namespace: entry.namespace().map(str::to_owned), ..route::Path::default() },
+        verb: "delete",
+        method: http::Method::DELETE,
+        uri: http::Uri::default(),
+        headers: http::HeaderMap::new(),
+        query: Default::default(),
+        user: Arc::default(),
+        view: View::JSON,
+        record: Arc::default(),
+    };
+    let step = Step { is_admitted: true, ..Step::new(Operation::Delete, entry.name(), false) };
+    match run(&call, step, &DeleteOptions::default()).await {
+        Err(error) if !error.is(Reason::NotFound) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// From the body, else from the query.
@@ -140,13 +174,17 @@ async fn delete_unreadable(call: &Call, name: &str, options: &DeleteOptions, dry
 
 /// Runs every stage of one delete.
 pub async fn delete_one(call: &Call, name: &str, options: &DeleteOptions, dry_run: bool) -> Result<Deleted, StatusError> {
+    run(call, Step::new(Operation::Delete, name, dry_run), options).await
+}
+
+async fn run(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Deleted, StatusError> {
+    let Step { name, dry_run, .. } = step;
     for _ in 0..ATTEMPTS {
         let entry = get::read(call, name).await?.ok_or_else(|| call.not_found(name))?;
         let object = convert::decode(&call.resource, &entry)?;
         check_preconditions(call, &entry, object.meta(), options)?;
         let object = Draft::new(call.resource.row.clone(), "", object);
-        let step = Step { delete: Some(options), ..Step::new(Operation::Delete, name, dry_run) };
-        stages::admit(call, step, None, Some(&object)).await?;
+        stages::admit(call, Step { delete: Some(options), ..step }, None, Some(&object)).await?;
         let uid = object.meta().uid.clone().unwrap_or_default();
         match plan(call, object.object(), options) {
             Plan::Wait => return Ok(Deleted::Marked(entry)),

@@ -89,11 +89,11 @@ impl ListMeta {
 }
 
 /// The version and kind of a list.
-pub fn list_kind(resource: &Resource, shape: Shape) -> (&str, String) {
+pub fn list_kind(resource: &Resource, shape: Shape) -> (&str, &str) {
     match shape {
-        Shape::Object => (&resource.api_version, format!("{}List", resource.info().kind)),
-        Shape::Metadata => ("meta.k8s.io/v1", "PartialObjectMetadataList".into()),
-        Shape::Table(_) => ("meta.k8s.io/v1", "Table".into()),
+        Shape::Object => (&resource.api_version, &resource.list_kind),
+        Shape::Metadata => ("meta.k8s.io/v1", "PartialObjectMetadataList"),
+        Shape::Table(_) => ("meta.k8s.io/v1", "Table"),
     }
 }
 

@@ -58,10 +58,14 @@ async fn stored(call: &Call, selection: &Selection) -> Result<Found, StatusError
             return Err(StatusError::bad_request("specifying resource version is not allowed when using continue"));
         }
         let (revision, start) = Continue::decode(token)?;
+        // Upstream's tokens leave out the namespace of the list.
+        let start = if start.starts_with(&selection.prefix) { start } else { format!("{}{start}", selection.prefix) };
         return from_store(call, selection, revision.max(0), &start, limit).await;
     }
+    // An informer that gets pages here asks for pages ever after: of the revision that it saw last, from which no watch can begin any more.
+    let limit = if version == Some(0) { usize::MAX } else { limit };
     // Pages from a revision on are of just that one, as they always were (GetList in storage/etcd3/store.go).
-    let is_exact = matching == Match::Exact || (matching == Match::Unset && limit != usize::MAX && version != Some(0));
+    let is_exact = matching == Match::Exact || (matching == Match::Unset && limit != usize::MAX);
     if let (true, Some(revision)) = (is_exact, version) {
         return from_store(call, selection, revision, &selection.prefix, limit).await;
     }

@@ -36,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 use audited::Asked;
 pub use call::Call;
 pub use convert::between;
+pub use delete::purge;
 pub use stages::{Step, admit};
 pub use write::now;
 
@@ -197,20 +198,26 @@ async fn serve(
         seen.is_long = true;
         check_verb(&call)?;
         let websocket = websocket::Asked::take(&call.headers, &mut parts)?;
-        return watch::watch(&call, websocket).boxed().await;
+        let answer = watch::watch(&call, websocket).boxed().await;
+        return Ok(warned(&call, seen, answer));
     }
     let limit = time_limit(&call)?;
     let _count = core.metrics.count_inflight(verb);
     let answered = tokio::time::timeout(limit, dispatch(&mut call, body)).await;
     seen.is_ended = answered.is_err();
-    let mut response = answered.map_err(|_| timed_out(verb))??;
+    Ok(warned(&call, seen, answered.unwrap_or_else(|_| Err(timed_out(verb)))))
+}
+
+/// The answer with its warnings, a refusal too: they may say what led to it.
+fn warned(call: &Call, seen: &Seen, answer: Result<Response<Body>, StatusError>) -> Response<Body> {
+    let mut response = answer.unwrap_or_else(|error| response::status(&error));
     let deprecated = call.info().deprecated;
     if let Some(labels) = seen.labels.as_ref().filter(|_| deprecated.is_some()) {
-        core.metrics.outdated(labels);
+        call.core.metrics.outdated(labels);
     }
     let warnings = call.record.warnings();
     response::warn(&mut response, deprecated.into_iter().chain(warnings.iter().map(String::as_str)));
-    Ok(response)
+    response
 }
 
 /// Waits until the request may run; the answer for one that may not.

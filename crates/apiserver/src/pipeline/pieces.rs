@@ -51,7 +51,7 @@ impl Pieces {
             Media::Yaml => Form::Yaml,
             Media::Protobuf => {
                 let (api_version, kind) = encode::list_kind(&resource, view.shape);
-                Form::Protobuf(ListForm::of(api_version, &kind).map_err(StatusError::internal)?)
+                Form::Protobuf(ListForm::of(api_version, kind).map_err(StatusError::internal)?)
             }
         };
         let mut pieces = Self { head: Bytes::new(), entries, next: 0, is_ended: false, resource, shape: view.shape, form, gzip: None };

@@ -72,6 +72,9 @@ fn request<'a>(call: &'a Call, step: Step<'a>, object: Option<&'a mut Draft>, ol
 
 /// All there is for what changes no object by itself: deletes, calls like evictions, streams, reviews.
 pub async fn admit(call: &Call, step: Step<'_>, object: Option<&mut Draft>, old: Option<&Draft>) -> Result<(), StatusError> {
+    if step.is_admitted {
+        return Ok(());
+    }
     let mut request = request(call, step, object, old);
     call.core.admission.mutate(&mut request).await?;
     call.core.admission.validate(&mut request).await

@@ -150,7 +150,7 @@ impl Watcher {
             last: now,
             bookmarks,
             next_bookmark: next_bookmark(now, deadline),
-            reached,
+            reached: newest,
             deadline,
             headers: true,
             ended: false,
@@ -161,7 +161,8 @@ impl Watcher {
 
     /// The next frames.
     async fn next(&mut self) -> Option<Result<Vec<Bytes>, StatusError>> {
-        if self.ended {
+        // One that always has more to send never comes to wait for its timer.
+        if self.ended || self.last >= self.deadline {
             return None;
         }
         if !self.initial.is_empty() {
@@ -179,6 +180,7 @@ impl Watcher {
                     self.last = base::clock::monotonic();
                     return Some(Ok(frames));
                 }
+                Ok(_) if self.ended => return None,
                 Ok(_) => {}
                 Err(error) => {
                     self.ended = true;
@@ -224,11 +226,21 @@ impl Watcher {
         self.wake.borrow_and_update();
         loop {
             let revision = self.core.cache.source(&self.collection).revision();
+            // Known before the read, all that came before the end is in it.
+            let is_over = self.resource.ended().is_some();
             events.clear();
             let expired = |old: crate::cache::TooOld| too_old(self.reached, old.oldest);
             self.collection.read(self.position, BATCH, events).map_err(expired)?;
             self.position += events.len() as u64;
+            let is_all = events.len() < BATCH;
+            let mut revision = events.last().map_or(revision, |last| last.revision().max(revision));
+            // The old schema would prune what the new one has brought: the client gets these from its next watch.
+            if let Some(end) = self.resource.ended() {
+                events.retain(|event| event.revision() <= end);
+                revision = revision.min(end);
+            }
             if self.converts {
+                events.retain(|event| event.entry.key.starts_with(&self.selection.prefix));
                 self.convert(events).await?;
             }
             let mut frames: Vec<Bytes> = Vec::new();
@@ -237,9 +249,11 @@ impl Watcher {
                     frames.push(frame);
                 }
             }
-            self.reached = if events.len() < BATCH { self.reached.max(revision) } else { self.reached };
+            if is_all {
+                (self.reached, self.ended) = (self.reached.max(revision), is_over);
+            }
             self.told.inc_by(frames.len() as u64);
-            if !frames.is_empty() || events.len() < BATCH {
+            if !frames.is_empty() || is_all {
                 return Ok(frames);
             }
         }

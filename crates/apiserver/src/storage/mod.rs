@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::FutureExt;
 use store::*;
 
 use self::form::Form;
@@ -80,6 +81,11 @@ impl Storage {
     /// Whether KMS plugins say that they are well; `None` without any.
     pub async fn are_plugins_well(&self) -> Option<bool> {
         self.layout.sealing.now().are_plugins_well().await
+    }
+
+    /// Resolves when other keys hold.
+    pub fn key_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.layout.sealing.changes.subscribe()
     }
 
     /// Goes on asking them, and takes new keys from the file whenever it has changed if `reloads`.
@@ -231,6 +237,15 @@ impl Layout {
         Ok(())
     }
 
+    /// The same for events, which are not lost while a plugin is away, only late.
+    async fn learnt(self: Arc<Self>, response: WatchResponse) -> WatchResponse {
+        while let Err(error) = self.learn(response.events.iter().map(|event| &event.kv)).boxed().await {
+            tracing::error!(%error, "what happened in the store cannot be read: it is tried again");
+            tokio::time::sleep(AGAIN).await;
+        }
+        response
+    }
+
     fn txn_in(&self, response: TxnResponse) -> TxnResponse {
         TxnResponse { responses: response.responses.into_iter().map(|response| self.response_in(response)).collect(), ..response }
     }
@@ -264,7 +279,7 @@ impl Kv for Storage {
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>, KvError> {
         let request = WatchRequest { range: self.layout.range_out(request.range), ..request };
-        Ok(Box::new(StorageWatch { watch: self.kv.watch(request).await?, layout: self.layout.clone() }))
+        Ok(Box::new(StorageWatch { watch: self.kv.watch(request).await?, layout: self.layout.clone(), learning: None }))
     }
 
     async fn lease_grant(&self, id: LeaseId, ttl: Duration) -> Result<LeaseStatus, KvError> {
@@ -295,17 +310,24 @@ impl Kv for Storage {
 struct StorageWatch {
     watch: Box<dyn Watch>,
     layout: Arc<Layout>,
+    /// Events that wait for a KMS plugin. Kept here, for `next` may be dropped meanwhile.
+    learning: Option<base::Boxed<'static, WatchResponse>>,
 }
 
 #[async_trait]
 impl Watch for StorageWatch {
     async fn next(&mut self) -> Result<WatchResponse, KvError> {
-        let mut response = self.watch.next().await?;
-        // Events are not lost while a plugin is away, only late.
-        while let Err(error) = self.layout.learn(response.events.iter().map(|event| &event.kv)).await {
-            tracing::error!(%error, "what happened in the store cannot be read: it is tried again");
-            tokio::time::sleep(AGAIN).await;
-        }
+        let mut response = loop {
+            if let Some(learning) = &mut self.learning {
+                break learning.await;
+            }
+            let response = self.watch.next().await?;
+            if !self.layout.sealing.now().has_plugins() {
+                break response;
+            }
+            self.learning = Some(self.layout.clone().learnt(response).boxed());
+        };
+        self.learning = None;
         for event in &mut response.events {
             event.kv = self.layout.kv_in(std::mem::take(&mut event.kv));
             event.prev_kv = event.prev_kv.take().map(|kv| self.layout.kv_in(kv));

@@ -197,3 +197,14 @@ async fn a_policy_gets_its_parameters_in_the_version_that_it_names() {
     server.make(&hosts("v1"), json!({"metadata": {"name": "broken"}, "spec": {}})).await;
     check("x:1", Some("conversion webhook for example.com/v1, Kind=Host failed: no such address")).await;
 }
+
+#[tokio::test]
+async fn a_watch_converts_only_the_objects_of_its_namespace() {
+    let (converter, asked) = converter().await;
+    let server = with_hosts(&converter).await;
+    let mut watch = server.watch(&format!("{}?watch=1", hosts("v2"))).await;
+    server.make(&hosts("v1").replace("default", "kube-system"), json!({"metadata": {"name": "broken"}, "spec": {}})).await;
+    server.make(&hosts("v1"), json!({"metadata": {"name": "a"}, "spec": {}})).await;
+    let event: Value = serde_json::from_slice(&watch.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap();
+    assert_eq!((&event["object"]["metadata"]["name"], asked.load(Ordering::Relaxed)), (&json!("a"), 1), "{event}");
+}

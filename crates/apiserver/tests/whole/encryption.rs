@@ -164,3 +164,21 @@ async fn others_can_read_it_with_the_key() {
         assert_eq!(crate::server::python("read_back.py", &["open", place, key, &bytes.concat()]).await, format!("{provider} hidden\n"));
     }
 }
+
+#[tokio::test]
+async fn a_key_that_comes_late_makes_lists_work_again() {
+    let (life, folder) = (base::Tasks::new(), tempfile::tempdir().unwrap());
+    let engine: Arc<dyn Kv> = Arc::new(Engine::in_memory(EngineOptions::default(), &life));
+    let (early, late) = (folder.path().join("early.yaml"), folder.path().join("late.yaml"));
+    write(&early, &[SECOND, FIRST]);
+    write(&late, &[FIRST]);
+    let (writer, first) = start(&engine, Some(&early)).await.unwrap();
+    let (reader, second) = start(&engine, Some(&late)).await.unwrap();
+    Api::<Secret>::namespaced(writer, "default").create(&PostParams::default(), &secret("a")).await.unwrap();
+    let secrets = Api::<Secret>::namespaced(reader, "default");
+    let count = async || secrets.list(&ListParams::default()).await.ok().map(|list| list.items.len());
+    assert_eq!(count().await, None);
+    write(&late, &[SECOND, FIRST]);
+    crate::server::until("the secret is listed", async || count().await == Some(1)).await;
+    [first, second, life].iter().for_each(base::Tasks::stop);
+}

@@ -1,5 +1,6 @@
 //! A server beside a KMS plugin that falls ill and gets well again.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +9,7 @@ use prost::Message;
 use serde_json::json;
 use tokio::net::UnixListener;
 
-use crate::server::{skip, start_in};
+use crate::server::{skip, start, until};
 
 #[derive(Clone, PartialEq, Message)]
 struct Status {
@@ -28,19 +29,20 @@ struct Encrypted {
     key_id: String,
 }
 
-#[tokio::test]
-async fn readiness_fails_before_writes_do() {
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("kms.sock");
+/// Plays a plugin that encrypts nothing. Gives the file that names it, and what says whether it is well.
+fn plugin(folder: &Path) -> (PathBuf, Arc<AtomicBool>) {
+    let socket = folder.join("kms.sock");
     let (listener, is_well) = (UnixListener::bind(&socket).unwrap(), Arc::new(AtomicBool::new(true)));
     let state = is_well.clone();
-    let answer = move |method: &str, _: bytes::Bytes| {
+    let answer = move |method: &str, question: bytes::Bytes| {
         let healthz = if state.load(Ordering::Relaxed) { "ok" } else { "the vault is sealed" };
         match method {
             "/v2.KeyManagementService/Status" => {
                 Status { version: "v2".into(), healthz: healthz.into(), key_id: "one".into() }.encode_to_vec()
             }
-            _ => Encrypted { ciphertext: vec![1], key_id: "one".into() }.encode_to_vec(),
+            // In all of these questions and answers the bytes come first.
+            _ if healthz == "ok" => Encrypted { key_id: "one".into(), ..Encrypted::decode(question).unwrap() }.encode_to_vec(),
+            _ => Vec::new(),
         }
     };
     tokio::spawn(async move {
@@ -48,13 +50,37 @@ async fn readiness_fails_before_writes_do() {
             crate::grpc::serve(connection, answer.clone());
         }
     });
-    let server = start_in(|options, folder| {
-        let kms = json!({"apiVersion": "v2", "name": "p", "endpoint": format!("unix://{}", socket.display()), "timeout": "10m"});
-        let resources = json!([{"resources": ["secrets"], "providers": [{"kms": kms}]}]);
-        let keys = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources});
-        std::fs::write(options.encryption_provider_config.insert(folder.join("keys.json")), keys.to_string()).unwrap();
-    })
-    .await;
+    let kms = json!({"apiVersion": "v2", "name": "p", "endpoint": format!("unix://{}", socket.display()), "timeout": "10m"});
+    let resources = json!([{"resources": ["secrets"], "providers": [{"kms": kms}]}]);
+    let keys = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources});
+    let file = folder.join("keys.json");
+    std::fs::write(&file, keys.to_string()).unwrap();
+    (file, is_well)
+}
+
+#[tokio::test]
+async fn what_another_server_wrote_waits_for_the_plugin() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, is_well) = plugin(folder.path());
+    let reader = start(|options| options.encryption_provider_config = Some(file.clone())).await;
+    let options = apiserver::Options { encryption_provider_config: Some(file), ..Default::default() };
+    let writer = apiserver::ApiServer::for_tests(options, Arc::new(reader.engine.clone())).unwrap();
+    writer.start(&reader.tasks).await.unwrap();
+    is_well.store(false, Ordering::Relaxed);
+    let secrets = kube::Api::<api::core::v1::Secret>::namespaced(writer.client(client::InProcessUser::new("root", &[])), "default");
+    secrets.create(&Default::default(), &serde_json::from_value(json!({"metadata": {"name": "late"}})).unwrap()).await.unwrap();
+    // Each list disturbs the cache, which waits for the plugin.
+    let list = async || reader.page("/api/v1/namespaces/default/secrets?timeout=200ms").await;
+    assert_eq!([list().await.0, list().await.0], [504; 2]);
+    is_well.store(true, Ordering::Relaxed);
+    until("the secret is listed", async || list().await.1.contains(r#""name":"late""#)).await;
+}
+
+#[tokio::test]
+async fn readiness_fails_before_writes_do() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, is_well) = plugin(folder.path());
+    let server = start(|options| options.encryption_provider_config = Some(file)).await;
     let secrets = "/api/v1/namespaces/default/secrets";
     let write = async || server.send(Method::POST, secrets, "application/json", json!({"metadata": {"generateName": "a"}})).await;
     let check = async || server.page("/readyz/kms-providers").await.0;

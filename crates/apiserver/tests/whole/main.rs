@@ -8,6 +8,7 @@ mod auth;
 mod connections;
 mod conversion;
 mod crds;
+mod definitions;
 mod encryption;
 mod extensions;
 mod fairness;

@@ -236,3 +236,51 @@ async fn the_parts_of_the_control_plane() {
     assert_eq!(one["items"].as_array().unwrap().len(), 1);
     assert_eq!(server.json("/api/v1/componentstatuses/nothing").await.0, 404);
 }
+
+#[tokio::test]
+async fn a_list_of_any_version_has_no_pages() {
+    let server = server().await;
+    server.fill(5).await;
+    assert_eq!(names(&server.json(&format!("{MAPS}?limit=2")).await.1).len(), 2);
+    let (_, list) = server.json(&format!("{MAPS}?limit=2&resourceVersion=0")).await;
+    assert_eq!((names(&list).len(), &list["metadata"]["continue"]), (5, &Value::Null));
+}
+
+#[tokio::test]
+async fn a_continue_token_of_upstream_is_understood() {
+    use base64::Engine;
+    let server = server().await;
+    server.fill(3).await;
+    let token = json!({"v": "meta.k8s.io/v1", "rv": server.0.engine.status().await.unwrap().revision, "start": "m000000\0"});
+    let token = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(token.to_string());
+    assert_eq!(names(&server.json(&format!("{MAPS}?continue={token}")).await.1), ["m000001", "m000002"]);
+}
+
+#[tokio::test]
+async fn a_watch_that_never_catches_up_ends_in_time() {
+    use http_body_util::BodyExt;
+    let server = server().await;
+    let mut watch = server.0.watch(&format!("{MAPS}?watch=1&timeoutSeconds=5")).await;
+    crate::server::skip(6).await;
+    for (name, is_told) in [("a", true), ("b", false)] {
+        server.0.make(MAPS, json!({"metadata": {"name": name}})).await;
+        assert_eq!(watch.frame().await.is_some(), is_told, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_delete_is_answered_as_generated_clients_expect() {
+    let server = server().await;
+    let classes = "/apis/storage.k8s.io/v1/storageclasses";
+    for (path, object, query, expected) in [
+        (classes, json!({"metadata": {"name": "a"}, "provisioner": "a.b/c"}), "a", (200, "StorageClass")),
+        ("/apis/resource.k8s.io/v1/deviceclasses", json!({"metadata": {"name": "a"}, "spec": {}}), "a", (200, "DeviceClass")),
+        (MAPS, json!({"metadata": {"name": "a"}}), "a", (200, "Status")),
+        (MAPS, json!({"metadata": {"name": "b"}}), "b?propagationPolicy=Foreground", (200, "ConfigMap")),
+        (MAPS, json!({"metadata": {"name": "c", "finalizers": ["a.b/c"]}}), "c?orphanDependents=false", (202, "ConfigMap")),
+    ] {
+        server.post(path, object).await;
+        let (code, answer, _) = server.0.send(Method::DELETE, &format!("{path}/{query}"), "", Value::Null).await;
+        assert_eq!((code, answer["kind"].as_str().unwrap()), expected, "{path}/{query}");
+    }
+}

@@ -84,6 +84,14 @@ impl Running {
         (code, String::from_utf8(bytes.to_vec()).unwrap())
     }
 
+    /// The body of a watch that has begun.
+    pub async fn watch(&self, path: &str) -> impl http_body::Body<Data = Bytes, Error: std::fmt::Debug> + Unpin + use<> {
+        let request = Request::get(path).extension(InProcessUser::new("root", &["system:masters"]));
+        let response = self.service.clone().oneshot(request.body(Full::<Bytes>::default()).unwrap()).await.unwrap();
+        assert_eq!(response.status(), 200);
+        response.into_body()
+    }
+
     /// Makes an object and waits until the cache has it, as a list does.
     pub async fn make(&self, path: &str, object: serde_json::Value) -> serde_json::Value {
         let (code, made, _) = self.send(Method::POST, path, "application/json", object).await;

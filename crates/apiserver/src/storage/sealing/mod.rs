@@ -182,6 +182,7 @@ fn named(stored: &[u8]) -> String {
 pub struct Current {
     sealing: RwLock<Arc<Sealing>>,
     file: Option<Living>,
+    pub changes: tokio::sync::watch::Sender<()>,
 }
 
 impl Current {
@@ -189,7 +190,7 @@ impl Current {
         let Some(path) = path.filter(|path| !path.as_os_str().is_empty()) else { return Ok(Self::default()) };
         let file = Living::read("--encryption-provider-config", path)?;
         let sealing = Sealing::parse(&file.text).map_err(|error| file.wrong(&error))?;
-        Ok(Self { sealing: RwLock::new(Arc::new(sealing)), file: Some(file) })
+        Ok(Self { sealing: RwLock::new(Arc::new(sealing)), file: Some(file), ..Self::default() })
     }
 
     pub fn now(&self) -> Arc<Sealing> {
@@ -212,6 +213,7 @@ impl Current {
         let sealing = Sealing::parse(text)?;
         sealing.prepare().await?;
         *self.sealing.write() = Arc::new(sealing);
+        self.changes.send_replace(());
         Ok(())
     }
 }
