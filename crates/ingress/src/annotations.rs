@@ -24,6 +24,9 @@ const KNOWN: [&str; 11] = [
     "canary-weight-total",
 ];
 
+/// Those that keep strangers out and do not act here. Nobody is let in where one of them is asked for.
+const GUARDS: [&str; 4] = ["auth-type", "auth-url", "auth-tls-secret", "denylist-source-range"];
+
 /// How a backend is spoken to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Protocol {
@@ -91,7 +94,7 @@ impl Wishes {
                 faults.push(format!("{PREFIX}rewrite-target: {target:?} does not begin with a slash"));
             }
         }
-        let allowed = get("allowlist-source-range").or_else(|| get("whitelist-source-range")).map(|text| ranges(text, &mut faults));
+        let mut allowed = get("allowlist-source-range").or_else(|| get("whitelist-source-range")).map(|text| ranges(text, &mut faults));
         let seconds = get("proxy-read-timeout").and_then(|text| {
             let number = text.parse().ok().filter(|seconds: &u64| *seconds > 0);
             if number.is_none() {
@@ -113,8 +116,14 @@ impl Wishes {
             (number("canary-weight", 0, total), total)
         });
         let given = annotations.into_iter().flat_map(BTreeMap::keys).filter_map(|name| name.strip_prefix(PREFIX));
-        // It may be one that keeps strangers out.
-        faults.extend(given.filter(|name| !KNOWN.contains(name)).map(|name| format!("{PREFIX}{name} has no effect here")));
+        for name in given.filter(|name| !KNOWN.contains(name)) {
+            if GUARDS.contains(&name) && get(name) != Some("") {
+                allowed = Some(Vec::new());
+                faults.push(format!("{PREFIX}{name} cannot be enforced here, so all requests get 403"));
+            } else {
+                faults.push(format!("{PREFIX}{name} has no effect here"));
+            }
+        }
         let has_expressions = has_expressions || matches!(rewrite, Some(NewPath::Groups(_)));
         (Self { redirects, redirects_always, protocol, has_expressions, rewrite, allowed, patience, canary }, faults)
     }
@@ -151,6 +160,20 @@ fn groups(target: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_guard_that_is_not_there_lets_nobody_in() {
+        let allowed = |name: &str, value: &str| {
+            let all =
+                [(name, value), ("allowlist-source-range", "0.0.0.0/0")].map(|(name, value)| (format!("{PREFIX}{name}"), value.to_owned()));
+            Wishes::of(Some(&all.into())).0.allowed.map(|ranges| ranges.len())
+        };
+        assert_eq!(
+            [allowed("auth-url", "http://login"), allowed("auth-type", "basic"), allowed("denylist-source-range", "::1")],
+            [Some(0); 3]
+        );
+        assert_eq!([allowed("auth-url", ""), allowed("proxy-body-size", "8m")], [Some(1); 2]);
+    }
 
     #[test]
     fn wishes() {
