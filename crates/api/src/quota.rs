@@ -74,19 +74,14 @@ pub fn count(group: &str, resource: &str) -> Usage {
     usage
 }
 
-/// What a pod asks for, its overhead included.
+/// What a pod asks for, without its overhead.
 pub fn pod_requests(spec: &PodSpec) -> Usage {
-    let mut requests = pod_total(spec, |resources| resources.requests.as_ref());
-    add_all(&mut requests, amounts(spec.overhead.as_ref()));
-    requests
+    pod_total(spec, |resources| resources.requests.as_ref())
 }
 
-/// What a pod may use at most. Overhead is no limit by itself (`PodLimits` in component-helpers/resource).
+/// What a pod may use at most, without its overhead.
 pub fn pod_limits(spec: &PodSpec) -> Usage {
-    let mut limits = pod_total(spec, |resources| resources.limits.as_ref());
-    let overhead = amounts(spec.overhead.as_ref()).into_iter().filter(|(name, _)| limits.contains_key(name)).collect();
-    add_all(&mut limits, overhead);
-    limits
+    pod_total(spec, |resources| resources.limits.as_ref())
 }
 
 /// The sum of the containers and sidecars, or of one init container with the sidecars before it if that is more.
@@ -125,14 +120,17 @@ pub fn pod(pod: &Pod, now: jiff::Timestamp) -> Usage {
     let is_over = matches!(phase, Some("Succeeded" | "Failed")) || is_overdue(pod, now);
     let Some(spec) = pod.spec.as_ref().filter(|_| !is_over) else { return usage };
     add(&mut usage, "pods", one());
-    for (name, amount) in pod_requests(spec) {
+    let (mut requests, overhead) = (pod_requests(spec), amounts(spec.overhead.as_ref()));
+    add_all(&mut requests, overhead.clone());
+    for (name, amount) in requests {
         if matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") || name.starts_with("hugepages-") {
             usage.insert(name.clone(), amount);
         }
         usage.insert(format!("requests.{name}"), amount);
     }
     for (name, amount) in pod_limits(spec) {
-        usage.insert(format!("limits.{name}"), amount);
+        // Overhead is no limit by itself (`PodLimits` in component-helpers/resource).
+        usage.insert(format!("limits.{name}"), overhead.get(&name).map_or(amount, |more| amount + *more));
     }
     usage
 }
@@ -169,8 +167,12 @@ pub fn claim(claim: &PersistentVolumeClaim) -> Usage {
     let spec = claim.spec.as_ref();
     let legacy = claim.metadata.annotations.as_ref().and_then(|a| a.get("volume.beta.kubernetes.io/storage-class"));
     let class = legacy.or_else(|| spec?.storage_class_name.as_ref()).filter(|class| !class.is_empty());
-    let storage = spec.and_then(|s| s.resources.as_ref()).and_then(|r| r.requests.as_ref()).and_then(|r| r.get("storage"));
-    let storage = storage.and_then(|quantity| parse(&quantity.0).ok());
+    let bytes = |list: Option<&List>| parse(&list?.get("storage")?.0).ok();
+    let asked = bytes(spec.and_then(|s| s.resources.as_ref()).and_then(|r| r.requests.as_ref()));
+    // A request may be lowered while its volume grows to the one before.
+    let allocated = bytes(claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()));
+    // A quota holds no parts of bytes.
+    let storage = asked.max(allocated).map(|amount| amount.rounded_up(Amount::default(), one()));
     if let Some(amount) = storage {
         add(&mut usage, "requests.storage", amount);
     }
@@ -276,7 +278,7 @@ pub fn is_best_effort(spec: &PodSpec) -> bool {
     let asks =
         |list: Option<&List>| list.is_some_and(|l| l.iter().any(|(name, q)| matches!(name.as_str(), "cpu" | "memory") && q.0 != "0"));
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    !containers.filter_map(|c| c.resources.as_ref()).any(|r| asks(r.requests.as_ref()) || asks(r.limits.as_ref()))
+    !containers.filter_map(|c| c.resources.as_ref()).chain(&spec.resources).any(|r| asks(r.requests.as_ref()) || asks(r.limits.as_ref()))
 }
 
 fn crosses_namespaces(spec: &PodSpec) -> bool {
@@ -357,6 +359,11 @@ mod tests {
             "count/pods=1,cpu=2,pods=1,requests.cpu=2",
         );
         check(serde_json::json!({"spec": {"containers": [container("1")]}, "status": {"phase": "Failed"}}), "count/pods=1");
+        let limited = serde_json::json!({"name": "c", "resources": {"limits": {"cpu": "1"}}});
+        check(
+            serde_json::json!({"spec": {"containers": [limited], "overhead": {"cpu": "1", "memory": "1"}}}),
+            "count/pods=1,cpu=1,limits.cpu=2,memory=1,pods=1,requests.cpu=1,requests.memory=1",
+        );
         let leaving = |seconds: i64| {
             let meta = serde_json::json!({"deletionTimestamp": "2026-01-01T00:00:30Z", "deletionGracePeriodSeconds": seconds});
             serde_json::json!({"metadata": meta, "spec": {"containers": []}})
@@ -398,6 +405,15 @@ mod tests {
     }
 
     #[test]
+    fn claims_count_whole_bytes_and_what_is_allocated() {
+        for (asked, allocated, expected) in [("2Gi", "3Gi", "3Gi"), ("3Gi", "2Gi", "3Gi"), ("100m", "0", "1")] {
+            let (spec, status) = (serde_json::json!({"requests": {"storage": asked}}), serde_json::json!({"storage": allocated}));
+            let made = serde_json::json!({"spec": {"resources": spec}, "status": {"allocatedResources": status}});
+            assert_eq!(claim(&serde_json::from_value(made).unwrap())["requests.storage"].to_string(), expected);
+        }
+    }
+
+    #[test]
     fn scopes_choose() {
         let check = |scope: serde_json::Value, pod: serde_json::Value, expected: bool| {
             let spec: ResourceQuotaSpec = serde_json::from_value(scope.clone()).unwrap();
@@ -406,6 +422,8 @@ mod tests {
         let plain = || serde_json::json!({"spec": {"containers": [{"name": "c"}]}});
         check(serde_json::json!({}), plain(), true);
         check(serde_json::json!({"scopes": ["BestEffort"]}), plain(), true);
+        let whole = serde_json::json!({"spec": {"containers": [{"name": "c"}], "resources": {"limits": {"cpu": "1"}}}});
+        check(serde_json::json!({"scopes": ["BestEffort"]}), whole, false);
         check(serde_json::json!({"scopes": ["Terminating"]}), plain(), false);
         let selector = serde_json::json!({"scopeSelector": {"matchExpressions": [
             {"scopeName": "PriorityClass", "operator": "In", "values": ["high"]}]}});

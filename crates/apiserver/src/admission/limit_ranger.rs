@@ -242,6 +242,13 @@ mod tests {
     }
 
     #[test]
+    fn overhead_does_not_count() {
+        let mut pod = pod(serde_json::json!([{"name": "a", "resources": {"limits": {"cpu": "2500m"}}}]));
+        pod.spec.as_mut().unwrap().overhead = Some([("cpu".to_owned(), Quantity("1".into()))].into());
+        assert!(check_pod(&pod, &[item(serde_json::json!({"type": "Pod", "max": {"cpu": "3"}}))]).is_empty());
+    }
+
+    #[test]
     fn bounds_are_upstreams() {
         let check = |limits: serde_json::Value, own: serde_json::Value, expected: &[&str]| {
             let pod = pod(serde_json::json!([{"name": "a", "resources": own}]));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim, ResourceQuota, ServiceAccount};
+use api::core::v1::{ConfigMap, Event, Namespace, PersistentVolumeClaim, Pod, ResourceQuota, ServiceAccount};
 use api::resource::v1::ResourceClaim;
 use apiserver::{ApiServer, Options};
 use client::{Client, InProcessUser};
@@ -228,4 +228,27 @@ async fn devices_are_charged_by_their_class() {
     create("b", "nic").await.unwrap();
     let refused = create("c", "gpu").await.unwrap_err().to_string();
     assert!(refused.contains(&format!("exceeded quota: q, requested: {GPUS}=2, used: {GPUS}=2, limited: {GPUS}=3")), "{refused}");
+}
+
+#[tokio::test]
+async fn a_deadline_brings_a_pod_into_the_scope() {
+    let servers = servers(1).await;
+    servers.unused(json!({"hard": {"pods": "1"}, "scopes": ["Terminating"]}), "pods").await;
+    let pods = Api::<Pod>::namespaced(servers.clients[0].clone(), NAMESPACE);
+    let end = async |name: &str| {
+        let pod = json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+        pods.create(&PostParams::default(), &from(pod)).await.unwrap();
+        pods.patch(name, &PatchParams::default(), &Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 5}}))).await
+    };
+    end("a").await.unwrap();
+    let refused = end("b").await.unwrap_err().to_string();
+    assert!(refused.contains("exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=1"), "{refused}");
+}
+
+#[tokio::test]
+async fn events_are_never_refused() {
+    let servers = servers(1).await;
+    servers.unused(json!({"hard": {"count/events": "0"}}), "count/events").await;
+    let event = from(json!({"metadata": {"name": "e"}, "involvedObject": {"namespace": NAMESPACE}}));
+    Api::<Event>::namespaced(servers.clients[0].clone(), NAMESPACE).create(&PostParams::default(), &event).await.unwrap();
 }

@@ -63,12 +63,14 @@ impl ResourceQuotas {
     }
 }
 
-/// Whether the write can change what counts: of pods nothing but their resources, which is a subresource (`Handles` of the evaluators).
+/// Whether the write can change what counts: of pods nothing but their resources and their deadline (`Handles` of the evaluators).
 fn counts(request: &AdmissionRequest<'_>) -> bool {
     let is = |resource: &str| request.info.group.is_empty() && request.info.resource == resource;
+    let has_deadline = |pod: Option<&Pod>| pod.and_then(|pod| pod.spec.as_ref()?.active_deadline_seconds).is_some();
     match request.operation {
+        _ if request.info.resource == "events" && matches!(request.info.group, "" | "events.k8s.io") => false,
         Operation::Create => request.subresource.is_empty(),
-        Operation::Update if is("pods") => request.subresource == "resize",
+        Operation::Update if is("pods") => request.subresource == "resize" || has_deadline(request.get()) != has_deadline(request.old()),
         // The status names classes that scopes choose by.
         Operation::Update if is("persistentvolumeclaims") => request.subresource.is_empty() || request.subresource == "status",
         Operation::Update => request.subresource.is_empty(),
