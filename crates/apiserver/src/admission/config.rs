@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::{
     AdmissionError, AdmissionOptions, event_rate_limit, image_policy, node_selector, pod_security, resource_quota, toleration_restriction,
 };
+use crate::callouts::Logins;
 use crate::options::file;
 
 const FLAG: &str = "--admission-control-config-file";
@@ -23,6 +24,9 @@ pub struct Configuration {
     pub tolerations: toleration_restriction::Configuration,
     pub quota: resource_quota::Configuration,
     pub images: Option<image_policy::Configuration>,
+    /// Who we are to webhooks.
+    pub mutating: Logins,
+    pub validating: Logins,
 }
 
 #[derive(Deserialize)]
@@ -59,6 +63,15 @@ struct Images {
 fn versioned<T: DeserializeOwned>(value: Value, kind: &str, group: &str, versions: &[&str]) -> Result<T, String> {
     let versions: Vec<String> = versions.iter().map(|version| format!("{group}/{version}")).collect();
     file::of_kind(value, kind, &versions.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn logins(value: Value) -> Result<Logins, String> {
+    let kind = if value["kind"] == "WebhookAdmission" { "WebhookAdmission" } else { "WebhookAdmissionConfiguration" };
+    let said: Value = versioned(value, kind, "apiserver.config.k8s.io", &["v1", "v1alpha1"])?;
+    if let Some(other) = said.as_object().and_then(|all| all.keys().find(|name| *name != "kubeConfigFile")) {
+        return Err(format!("{other} is not supported"));
+    }
+    said["kubeConfigFile"].as_str().filter(|path| !path.is_empty()).map_or(Ok(Logins::default()), |path| Logins::of_file(Path::new(path)))
 }
 
 impl Configuration {
@@ -125,6 +138,8 @@ impl Configuration {
                 self.quota = file::of_kind(value, "ResourceQuotaConfiguration", &versions)?;
                 Ok(())
             }
+            "MutatingAdmissionWebhook" => logins(value).map(|logins| self.mutating = logins),
+            "ValidatingAdmissionWebhook" => logins(value).map(|logins| self.validating = logins),
             // Believing that its rules hold would be worse than not starting.
             _ => Err("this plugin takes no configuration here".into()),
         }
@@ -160,7 +175,15 @@ mod tests {
         check(&security("defaults: {force: baseline}"), Err("defaults.force: Forbidden: unknown field"));
         check("{name: PodNodeSelector, path: selectors.yaml}", Ok(()));
         check("{name: PodNodeSelector, path: none.yaml}", Err("none.yaml"));
-        check("{name: ValidatingAdmissionWebhook, configuration: {a: 1}}", Err("takes no configuration here"));
+        check("{name: LimitRanger, configuration: {a: 1}}", Err("takes no configuration here"));
+        let webhooks = |rest: &str| {
+            let head = "apiVersion: apiserver.config.k8s.io/v1, kind: WebhookAdmissionConfiguration";
+            format!("{{name: ValidatingAdmissionWebhook, configuration: {{{head}, {rest}}}}}")
+        };
+        std::fs::write(folder.path().join("users"), "users: [{name: '*', user: {token: a}}]").unwrap();
+        check(&webhooks(&format!("kubeConfigFile: {}/users", folder.path().display())), Ok(()));
+        check(&webhooks("kubeConfigFile: /none.yaml"), Err("/none.yaml"));
+        check(&webhooks("staticManifestsDir: /a"), Err("staticManifestsDir is not supported"));
         check("{name: PodSecurity}, {name: PodSecurity}", Err("configured twice"));
     }
 }

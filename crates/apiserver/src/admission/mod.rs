@@ -1,5 +1,6 @@
 //! The seam of admission: plugins that see every write between decoding and storing.
 
+mod admin_access;
 mod always;
 mod always_pull_images;
 mod anti_affinity;
@@ -177,6 +178,7 @@ impl Admission {
         let mut plugins = plugins::make(&parts)?;
         // Not plugins of upstream but parts of its storage: no flag turns them off.
         plugins.insert(0, Box::new(certificates::Requester));
+        plugins.insert(0, Box::new(admin_access::AdminAccess(objects.clone())));
         plugins.insert(0, Box::new(gated::Gated::new(features)));
         if let Some(rbac) = &auth.rbac {
             plugins.push(Box::new(Escalation::new(rbac.clone(), auth.authorizer.clone())));

@@ -101,13 +101,15 @@ const ALL: &[Known] = &[
         Box::new(policies::Mutating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone()))
     }),
     known("MutatingAdmissionWebhook", true, |p| {
-        Box::new(webhooks::Mutating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone(), p.meters.clone()))
+        let logins = p.configuration.mutating.clone();
+        Box::new(webhooks::Mutating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone(), logins, p.meters.clone()))
     }),
     known("ValidatingAdmissionPolicy", true, |p| {
         Box::new(policies::Validating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone()))
     }),
     known("ValidatingAdmissionWebhook", true, |p| {
-        Box::new(webhooks::Validating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone(), p.meters.clone()))
+        let logins = p.configuration.validating.clone();
+        Box::new(webhooks::Validating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone(), logins, p.meters.clone()))
     }),
     known("ResourceQuota", true, |p| Box::new(resource_quota::ResourceQuotas::new(p.objects.clone(), p.configuration.quota.clone()))),
     known("AlwaysDeny", false, |_| Box::new(always::AlwaysDeny)),

@@ -147,8 +147,11 @@ impl Plugin for Priority {
 
     fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
-            if !matches!(request.operation, Operation::Create | Operation::Update) || !request.is("scheduling.k8s.io", "priorityclasses") {
+            if !request.is("scheduling.k8s.io", "priorityclasses") {
                 return Ok(());
+            }
+            if request.operation == Operation::Delete && SYSTEM.iter().any(|(name, ..)| *name == request.name) {
+                return Err(forbid(request, "this is a system priority class and cannot be deleted"));
             }
             let Some(class) = request.get::<PriorityClass>().filter(|class| class.global_default == Some(true)) else { return Ok(()) };
             let classes = self.objects.list::<PriorityClass>(None);

@@ -120,6 +120,13 @@ impl AdmissionRequest<'_> {
         self.old_object().and_then(|object| object.get())
     }
 
+    /// Before others see the new object: by its resourceVersion they tell an update from a create, and a patch brings none.
+    pub fn show_version(&mut self) {
+        if let Some((new, old)) = self.object.as_mut().zip(self.old).filter(|(new, _)| new.meta().resource_version.is_none()) {
+            new.meta_mut().resource_version.clone_from(&old.meta().resource_version);
+        }
+    }
+
     /// Whether a pod itself is made or changed, not one of its subresources.
     pub fn writes_pod(&self) -> bool {
         matches!(self.operation, Operation::Create | Operation::Update) && self.is("", "pods")

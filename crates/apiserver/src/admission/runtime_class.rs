@@ -7,7 +7,7 @@ use api::core::v1::{Pod, PodSpec};
 use api::node::v1::RuntimeClass;
 use base::Boxed;
 
-use super::{AdmissionRequest, Operation, Plugin, forbid};
+use super::{AdmissionRequest, Operation, Plugin, forbid, toleration_restriction};
 use crate::Objects;
 
 pub struct RuntimeClasses {
@@ -52,12 +52,8 @@ fn apply(spec: &mut PodSpec, class: &RuntimeClass) -> Result<(), String> {
             _ => drop(selector.insert(key.clone(), value.clone())),
         }
     }
-    for toleration in scheduling.tolerations.iter().flatten() {
-        let tolerations = spec.tolerations.get_or_insert_default();
-        if !tolerations.contains(toleration) {
-            tolerations.push(toleration.clone());
-        }
-    }
+    let (own, more) = (spec.tolerations.as_deref().unwrap_or_default(), scheduling.tolerations.as_deref().unwrap_or_default());
+    spec.tolerations = Some(toleration_restriction::merge(own, more)).filter(|all| !all.is_empty());
     Ok(())
 }
 
@@ -119,5 +115,15 @@ mod tests {
         assert_eq!(spec.overhead.as_ref().unwrap()["cpu"].0, "1");
         spec.node_selector = Some([("a".to_owned(), "2".to_owned())].into());
         assert!(apply(&mut spec, &class).unwrap_err().starts_with("conflict: "));
+    }
+
+    #[test]
+    fn tolerations_that_the_pod_has_in_effect_are_not_added() {
+        let class = serde_json::json!({"handler": "x", "scheduling": {"tolerations": [{"key": "k", "operator": "Exists"}]}});
+        let mut spec: PodSpec =
+            serde_json::from_value(serde_json::json!({"containers": [], "tolerations": [{"operator": "Exists"}]})).unwrap();
+        let before = spec.tolerations.clone();
+        apply(&mut spec, &serde_json::from_value(class).unwrap()).unwrap();
+        assert_eq!(spec.tolerations, before);
     }
 }

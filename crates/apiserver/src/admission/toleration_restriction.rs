@@ -55,7 +55,7 @@ fn covers(wide: &Toleration, other: &Toleration) -> bool {
 }
 
 /// Both lists without what another toleration covers.
-fn merge(first: &[Toleration], second: &[Toleration]) -> Vec<Toleration> {
+pub fn merge(first: &[Toleration], second: &[Toleration]) -> Vec<Toleration> {
     let all: Vec<&Toleration> = first.iter().chain(second).collect();
     let mut merged: Vec<Toleration> = Vec::new();
     for (at, toleration) in all.iter().enumerate() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -19,7 +19,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioTimer;
 use parking_lot::Mutex;
 
-pub use named::Named;
+pub use named::{Logins, Named};
 pub use tls::{Identity, Trust};
 
 use self::dialer::{DialError, Dialer};
@@ -178,6 +178,8 @@ impl Remote {
         let path = format!("{}{path}{mark}timeout={seconds}s", if path.starts_with('/') { "" } else { "/" });
         let json = HeaderValue::from_static("application/json");
         let mut request = Request::builder().method(Method::POST).uri(&path).header(CONTENT_TYPE, &json).header(ACCEPT, json);
+        // Firewalls before servers often refuse who has none.
+        request = request.header(USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
@@ -239,6 +241,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
     }
     let text = String::from_utf8_lossy(&body[..body.len().min(1024)]).trim().to_owned();
     match status.as_u16() {
+        400 => "the server rejected our request for an unknown reason".into(),
         401 => "the server has asked for the client to provide credentials".into(),
         403 => format!("forbidden: {text}"),
         404 => "the server could not find the requested resource".into(),

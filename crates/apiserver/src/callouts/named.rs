@@ -1,6 +1,6 @@
-//! Servers that a kubeconfig file names: webhooks of flags.
+//! Servers that a kubeconfig file names: webhooks of flags. And who we are, by such a file, to the webhooks that objects name.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,6 +82,34 @@ impl Named {
     }
 }
 
+/// The users of a file, named by the servers that they are for (apiserver/pkg/util/webhook/authentication.go).
+#[derive(Clone, Default)]
+pub struct Logins(Option<Arc<(Kubeconfig, PathBuf)>>);
+
+impl Logins {
+    pub fn of_file(path: &Path) -> Result<Self, String> {
+        let failed = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
+        let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
+        let config = Kubeconfig::from_yaml(&text).map_err(|error| failed(&error))?;
+        if let Some(field) = UNKNOWN.iter().find(|field| config.users.iter().any(|named| named.user.rest.contains_key(**field))) {
+            return Err(failed(&format!("{field} is not supported for webhooks")));
+        }
+        Ok(Self(Some(Arc::new((config, path.parent().unwrap_or(Path::new("")).to_owned())))))
+    }
+
+    /// The certificate and the `Authorization` header for `host:port`.
+    pub fn at(&self, server: &str) -> Result<(Option<Arc<Identity>>, Option<HeaderValue>), String> {
+        let Some((config, folder)) = self.0.as_deref() else { return Ok((None, None)) };
+        let user = |name: &str| config.users.iter().find(|named| named.name == name).map(|named| &named.user);
+        let closest = |name: &str| user(name).or_else(|| name.match_indices('.').find_map(|(at, _)| user(&format!("*{}", &name[at..]))));
+        let current = || user(&config.contexts.iter().find(|context| context.name == config.current_context)?.context.user);
+        match closest(server).or_else(|| closest(server.strip_suffix(":443")?)).or_else(|| user("*")).or_else(current) {
+            Some(user) => Ok((identity(user, folder)?, authorization(user, folder)?)),
+            None => Ok((None, None)),
+        }
+    }
+}
+
 fn text<'v>(rest: &'v std::collections::BTreeMap<String, Value>, name: &str) -> Option<&'v str> {
     rest.get(name).and_then(Value::as_str).filter(|text| !text.is_empty())
 }
@@ -130,4 +158,28 @@ fn authorization(user: &User, folder: &Path) -> Result<Option<HeaderValue>, Stri
     let mut value = HeaderValue::from_str(&value).map_err(|_| "the token or password has letters that no header can have".to_owned())?;
     value.set_sensitive(true);
     Ok(Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_closest_name_gives_the_login() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let users = ["*", "*.svc", "*.team.svc", "a.team.svc", "a.team.svc:8443"]
+            .map(|name| format!("- {{name: '{name}', user: {{token: '{name}'}}}}\n"));
+        std::fs::write(&file, format!("apiVersion: v1\nkind: Config\nusers:\n{}", users.concat())).unwrap();
+        let logins = Logins::of_file(file.path()).unwrap();
+        for (server, expected) in [
+            ("a.team.svc:8443", "a.team.svc:8443"),
+            ("a.team.svc:443", "a.team.svc"),
+            ("b.team.svc:443", "*.team.svc"),
+            ("b.other.svc:443", "*.svc"),
+            ("b.team.svc:8443", "*"),
+        ] {
+            assert_eq!(logins.at(server).unwrap().1.unwrap(), format!("Bearer {expected}"));
+        }
+        assert!(Logins::default().at("a:443").unwrap().1.is_none());
+    }
 }

@@ -235,12 +235,11 @@ impl Plugin for Mutating {
     fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
             let policies = self.configured.policies();
-            let Some(now) = request.object.as_ref().filter(|_| !policies.is_empty()).map(|draft| draft.json().clone()) else {
-                return Ok(());
-            };
-            if is_exempt(request) {
+            if policies.is_empty() || is_exempt(request) {
                 return Ok(());
             }
+            request.show_version();
+            let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) else { return Ok(()) };
             request.rounds.resume(NAME, &now);
             let (own, user) = (own_resource(request), request.user);
             let answers = Answers::new(self.authorizer.as_ref(), user, own);

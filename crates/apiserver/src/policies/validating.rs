@@ -200,6 +200,7 @@ impl Plugin for Validating {
             if policies.is_empty() || is_exempt(request) {
                 return Ok(());
             }
+            request.show_version();
             let answers = Answers::new(self.authorizer.as_ref(), request.user, own_resource(request));
             let (mut equivalents, mut outcome) = (Equivalents::default(), Outcome::default());
             for policy in policies.iter() {

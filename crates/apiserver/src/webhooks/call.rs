@@ -100,12 +100,15 @@ pub async fn ask(hook: &Hook, request: &AdmissionRequest<'_>, versioned: &Versio
         let message = format!("admission webhook {:?} does not support dry run", hook.name);
         return Err(Refusal::Denied(StatusError::bad_request(message)));
     }
-    let (remote, path) = hook.server.as_ref().map_err(|cause| Refusal::Failed(format!("could not get REST client: {cause}")))?;
+    let (remote, path, authorization) =
+        hook.server.as_ref().map_err(|cause| Refusal::Failed(format!("could not get REST client: {cause}")))?;
     let uid = uuid::Uuid::new_v4().to_string();
     let shown = Shown { resource: &versioned.resource, object: &versioned.object, old: &versioned.old };
     let question = review::question(hook.version, &uid, request, &shown)?;
-    let bytes =
-        remote.post(path, question, hook.timeout).await.map_err(|error| Refusal::Failed(format!("failed to call webhook: {error}")))?;
+    let bytes = remote
+        .post_as(path, question, hook.timeout, authorization.as_ref())
+        .await
+        .map_err(|error| Refusal::Failed(format!("failed to call webhook: {error}")))?;
     let answer = review::answer(&bytes, hook.version, &uid, may_change)
         .map_err(|cause| Refusal::Failed(format!("received invalid webhook response: {cause}")))?;
     for (key, value) in &answer.annotations {

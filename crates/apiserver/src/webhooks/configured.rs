@@ -8,13 +8,14 @@ use api::admissionregistration::v1::{
     WebhookClientConfig,
 };
 use base::Order;
+use http::HeaderValue;
 use kinds::Kind;
 use parking_lot::RwLock;
 
 use crate::Objects;
 use crate::admission::matching::Selectors;
 use crate::auth::Authorizer;
-use crate::callouts::{Callouts, Peer, Place, Remote, Trust};
+use crate::callouts::{Callouts, Logins, Peer, Place, Remote, Trust};
 use crate::policies::Conditions;
 
 pub struct Hook {
@@ -34,11 +35,14 @@ pub struct Hook {
     /// Of AdmissionReview.
     pub version: &'static str,
     /// Why it cannot be called is only an error once it is to be.
-    pub server: Result<(Arc<Remote>, String), String>,
+    pub server: Result<Server, String>,
 }
 
+/// With the path and the `Authorization` header.
+type Server = (Arc<Remote>, String, Option<HeaderValue>);
+
 impl Hook {
-    fn new(configuration: &str, hook: ValidatingWebhook, is_reinvoked: bool, callouts: &Callouts) -> Self {
+    fn new(configuration: &str, hook: ValidatingWebhook, is_reinvoked: bool, callouts: &Callouts, logins: &Logins) -> Self {
         let selectors = Selectors::new(hook.namespace_selector.as_ref(), hook.object_selector.as_ref());
         let known = hook.admission_review_versions.iter().find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| known == version));
         Self {
@@ -53,12 +57,12 @@ impl Hook {
             takes_dry_runs: matches!(hook.side_effects.as_str(), "None" | "NoneOnDryRun"),
             is_reinvoked,
             version: known.unwrap_or("v1"),
-            server: server(&hook.client_config, callouts),
+            server: server(&hook.client_config, callouts, logins),
         }
     }
 }
 
-fn server(config: &WebhookClientConfig, callouts: &Callouts) -> Result<(Arc<Remote>, String), String> {
+fn server(config: &WebhookClientConfig, callouts: &Callouts, logins: &Logins) -> Result<Server, String> {
     let (place, path) = match (&config.service, &config.url) {
         (Some(service), _) => {
             (Place::of_service(&service.namespace, &service.name, service.port), service.path.clone().unwrap_or_default())
@@ -67,8 +71,9 @@ fn server(config: &WebhookClientConfig, callouts: &Callouts) -> Result<(Arc<Remo
         (None, None) => return Err("webhook configuration must have either service or URL".into()),
     };
     let trust = Trust::of(config.ca_bundle.as_ref().map(|bundle| bundle.0.as_slice()));
-    let remote = callouts.remote(&Peer { place, trust, identity: None }).map_err(|error| error.0)?;
-    Ok((remote, path))
+    let (identity, authorization) = logins.at(&place.authority())?;
+    let remote = callouts.remote(&Peer { place, trust, identity }).map_err(|error| error.0)?;
+    Ok((remote, path, authorization))
 }
 
 /// A kind of configuration.
@@ -108,13 +113,14 @@ pub struct Configured {
     pub callouts: Arc<Callouts>,
     /// Whom match conditions may ask.
     pub authorizer: Arc<dyn Authorizer>,
+    logins: Logins,
     /// With the revision of the configurations that they are made of.
     made: RwLock<(i64, Arc<[Hook]>)>,
 }
 
 impl Configured {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { objects, callouts, authorizer, made: RwLock::new((0, Arc::from([]))) }
+    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins) -> Self {
+        Self { objects, callouts, authorizer, logins, made: RwLock::new((0, Arc::from([]))) }
     }
 
     /// In the order of the configurations' names, as they are called.
@@ -130,7 +136,7 @@ impl Configured {
         all.order_by(|a, b| a.metadata().name.cmp(&b.metadata().name));
         let hooks = all.iter().flat_map(|configuration| {
             let name = configuration.metadata().name.as_deref().unwrap_or_default();
-            configuration.hooks().into_iter().map(move |(hook, again)| Hook::new(name, hook, again, &self.callouts))
+            configuration.hooks().into_iter().map(move |(hook, again)| Hook::new(name, hook, again, &self.callouts, &self.logins))
         });
         // Those before hold their connections until here.
         let hooks: Arc<[Hook]> = hooks.collect();

@@ -14,7 +14,7 @@ use crate::admission::matching::{Equivalents, is_exempt};
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::audit::Trail;
 use crate::auth::Authorizer;
-use crate::callouts::Callouts;
+use crate::callouts::{Callouts, Logins};
 use crate::metrics::admission::{ADMIT, Meters};
 use crate::pipeline::between;
 
@@ -25,8 +25,8 @@ const PATCH: &str = "patch.webhook.admission.k8s.io";
 pub struct Mutating(Configured, Meters);
 
 impl Mutating {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, meters: Meters) -> Self {
-        Self(Configured::new(objects, callouts, authorizer), meters)
+    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins, meters: Meters) -> Self {
+        Self(Configured::new(objects, callouts, authorizer, logins), meters)
     }
 }
 
@@ -41,6 +41,7 @@ impl Plugin for Mutating {
             if hooks.is_empty() || is_exempt(request.info) {
                 return Ok(());
             }
+            request.show_version();
             let (mut equivalents, mut has_asked) = (Equivalents::default(), false);
             for (index, hook) in hooks.iter().enumerate() {
                 let Some(resource) = concerns(hook, &mut equivalents, &self.0.objects, request).await? else { continue };
@@ -120,11 +121,17 @@ async fn change(
         return Err(StatusError::internal(message).into());
     };
     let failed = |cause: &dyn std::fmt::Display| StatusError::internal(format!("the patch of admission webhook {name:?}: {cause}"));
-    let patched = kinds::patch::json_patch(&versioned.object, &patch).map_err(|error| failed(&error))?;
+    let mut patched = kinds::patch::json_patch(&versioned.object, &patch).map_err(|error| failed(&error))?;
     // A patch tells what is in the object: it is kept only where that is.
     if request.record.trail().is_some_and(Trail::wants_request) {
         let note = json!({"configuration": hook.configuration, "webhook": name, "patch": operations, "patchType": "JSONPatch"});
         request.record.annotate(format!("{PATCH}/{place}"), note.to_string());
+    }
+    // Webhooks that compare with a typed object of their own often lose these.
+    for name in ["apiVersion", "kind"] {
+        if let Some(all) = patched.as_object_mut().filter(|all| all.get(name).is_none_or(|value| value.is_null() || value == "")) {
+            all.insert(name.into(), versioned.object[name].clone());
+        }
     }
     if patched == *versioned.object {
         return Ok(false);

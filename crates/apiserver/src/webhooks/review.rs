@@ -66,6 +66,9 @@ pub fn answer(bytes: &[u8], version: &str, uid: &str, may_change: bool) -> Resul
     let response = value.get("response").filter(|response| response.is_object()).ok_or("webhook response was absent")?;
     let text = |name: &str| response.get(name).and_then(Value::as_str).unwrap_or_default();
     let patch = bytes_of(&response["patch"]).map_err(|cause| format!("response.patch is no base64: {cause}"))?;
+    if !matches!(response["allowed"], Value::Bool(_) | Value::Null) {
+        return Err("response.allowed is neither true nor false".into());
+    }
     if version == "v1" {
         if text("uid") != uid {
             return Err(format!("expected response.uid={uid:?}, got {:?}", text("uid")));
@@ -147,6 +150,7 @@ mod tests {
         check(json!({"uid": "u", "allowed": true}), true, "true");
         check(json!({"uid": "u"}), true, "false");
         check(json!({"uid": "x", "allowed": true}), true, r#"expected response.uid="u", got "x""#);
+        check(json!({"uid": "u", "allowed": "true"}), true, "response.allowed is neither true nor false");
         check(Value::Null, true, "webhook response was absent");
         check(json!({"uid": "u", "patch": "W10="}), true, "webhook returned response.patch but not response.patchType");
         check(json!({"uid": "u", "patchType": "JSONPatch"}), true, "webhook returned response.patchType but not response.patch");

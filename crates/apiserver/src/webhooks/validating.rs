@@ -12,7 +12,7 @@ use crate::Objects;
 use crate::admission::matching::{Equivalents, is_exempt};
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::auth::Authorizer;
-use crate::callouts::Callouts;
+use crate::callouts::{Callouts, Logins};
 use crate::metrics::admission::{Meters, VALIDATING};
 
 const ANNOTATION: &str = "failed-open.validating.webhook.admission.k8s.io";
@@ -20,8 +20,8 @@ const ANNOTATION: &str = "failed-open.validating.webhook.admission.k8s.io";
 pub struct Validating(Configured, Meters);
 
 impl Validating {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, meters: Meters) -> Self {
-        Self(Configured::new(objects, callouts, authorizer), meters)
+    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins, meters: Meters) -> Self {
+        Self(Configured::new(objects, callouts, authorizer, logins), meters)
     }
 }
 
@@ -36,6 +36,7 @@ impl Plugin for Validating {
             if hooks.is_empty() || is_exempt(request.info) {
                 return Ok(());
             }
+            request.show_version();
             let mut equivalents = Equivalents::default();
             let mut asked: Vec<(&Hook, Arc<Versioned>)> = Vec::new();
             for hook in hooks.iter() {

@@ -219,3 +219,44 @@ async fn no_quota_refuses_the_status_of_a_claim() {
     let (code, answer, _) = tell(format!("{claims}/a/status"), json!({"currentVolumeAttributesClassName": "fast"})).await;
     assert_eq!(code, 200, "{answer}");
 }
+
+#[tokio::test]
+async fn admin_access_to_devices_needs_the_label() {
+    let server = start_in(|_, _| {}).await;
+    let merge = async |path: &str, body: Value| server.send(Method::PATCH, path, "application/merge-patch+json", body).await;
+    let label = async |value: Value| {
+        merge("/api/v1/namespaces/default", json!({"metadata": {"labels": {"resource.kubernetes.io/admin-access": value}}})).await
+    };
+    let claims = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
+    let spec = json!({"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "g", "adminAccess": true}}]}});
+    let claim = json!({"metadata": {"name": "a"}, "spec": spec});
+    let cause =
+        "Forbidden: admin access to devices requires the `resource.kubernetes.io/admin-access: true` label on the containing namespace";
+    let (code, refused) = post(&server, claims, claim.clone()).await;
+    let expected = format!(r#"ResourceClaim.resource.k8s.io "a" is invalid: spec.devices.requests[0].adminAccess: {cause}"#);
+    assert_eq!((code, &refused["message"]), (422, &json!(expected)));
+    let template = json!({"metadata": {"name": "a"}, "spec": {"spec": spec}});
+    assert_eq!(post(&server, &claims.replace("claims", "claimtemplates"), template).await.0, 422);
+    label("true".into()).await;
+    assert_eq!(post(&server, claims, claim).await.0, 201);
+
+    let result = json!({"request": "r", "driver": "a.b", "pool": "p", "device": "d", "adminAccess": true});
+    let (status, allocated) = (format!("{claims}/a/status"), json!({"status": {"allocation": {"devices": {"results": [result]}}}}));
+    label(Value::Null).await;
+    let (code, refused, _) = merge(&status, allocated.clone()).await;
+    assert_eq!((code, &refused["details"]["causes"][0]["field"]), (422, &json!("status.allocation.devices.results[0].adminAccess")));
+    label("true".into()).await;
+    assert_eq!(merge(&status, allocated.clone()).await.0, 200);
+    label(Value::Null).await;
+    assert_eq!(merge(&status, allocated).await.0, 200, "what was granted stays");
+}
+
+#[tokio::test]
+async fn the_priority_classes_of_the_system_stay() {
+    let server = start_in(|_, _| {}).await;
+    let path = "/apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical";
+    let (code, refused, _) = server.send(Method::DELETE, path, "application/json", Value::Null).await;
+    let expected =
+        r#"priorityclasses.scheduling.k8s.io "system-node-critical" is forbidden: this is a system priority class and cannot be deleted"#;
+    assert_eq!((code, &refused["message"]), (403, &json!(expected)));
+}

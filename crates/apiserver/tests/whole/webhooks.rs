@@ -407,13 +407,14 @@ async fn patches_are_read_as_go_reads_them() {
             "numbers" => json!(change.as_bytes()),
             "lines" => json!(format!("{}\n{}\n", &encoded(change)[..60], &encoded(change)[60..])),
             "null" => json!(encoded("null")),
+            "kindless" => json!(encoded(r#"[{"op": "remove", "path": "/kind"}]"#)),
             _ => json!(encoded("{}")),
         };
         json!({"allowed": true, "patchType": "JSONPatch", "patch": patch})
     })
     .await;
     server.register(MUTATING, "odd", &hook, json!({})).await;
-    for (name, expected) in [("numbers", "changed"), ("lines", "changed"), ("null", "b")] {
+    for (name, expected) in [("numbers", "changed"), ("lines", "changed"), ("null", "b"), ("kindless", "b")] {
         let (code, made) = server.post(MAPS, map(name)).await;
         assert_eq!((code, &made["data"]["a"]), (201, &json!(expected)), "{made}");
     }
@@ -458,4 +459,20 @@ async fn patches_find_what_upstream_would_have_sent() {
     let pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let (code, made) = server.post("/api/v1/namespaces/default/pods", pod).await;
     assert_eq!((code, &made["spec"]["containers"][0]["resources"]["requests"]), (201, &json!({"cpu": "1"})), "{made}");
+}
+
+#[tokio::test]
+async fn a_patched_object_is_shown_with_its_version() {
+    let server = server().await;
+    let (_, made) = server.post(MAPS, map("a")).await;
+    let (hook, asked) = hook(|_, _| json!({"allowed": true})).await;
+    let version = &made["metadata"]["resourceVersion"];
+    for kind in [VALIDATING, MUTATING] {
+        server.register(kind, "see", &hook, json!({})).await;
+        let (_, same, _) =
+            server.send(Method::PATCH, &format!("{MAPS}/a"), "application/merge-patch+json", json!({"data": {"a": "b"}})).await;
+        assert_eq!(&same["metadata"]["resourceVersion"], version, "nothing has changed");
+        assert_eq!(&asked.lock().pop().unwrap().1["request"]["object"]["metadata"]["resourceVersion"], version, "{kind}");
+        server.unregister(kind, "see").await;
+    }
 }
