@@ -74,9 +74,8 @@ impl Audit {
 
 fn read(path: &Path) -> Result<Policy, String> {
     let flag = "--audit-policy-file";
-    let policy: Policy = config::load(flag, path, "Policy", &["audit.k8s.io/v1"])?;
-    policy.check().map_err(|error| format!("{flag}: {}: {error}", path.display()))?;
-    Ok(policy)
+    let said = config::load(flag, path, "Policy", &["audit.k8s.io/v1"])?;
+    Policy::read(said).map_err(|error| format!("{flag}: {}: {error}", path.display()))
 }
 
 fn sink(options: &AuditOptions, path: &Path) -> Result<Arc<dyn Sink>, String> {

@@ -1,7 +1,8 @@
-//! The audit policy: which rule is the first that a request matches, and how much it wants kept (apiserver/pkg/audit/policy). Pure.
+//! The audit policy: which rule is the first that a request matches, and how much it wants kept (apiserver/pkg/audit/policy).
 
 use api::{FieldErrors, Path};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::auth::Attributes;
 
@@ -79,8 +80,22 @@ pub struct Keep {
 }
 
 impl Policy {
+    /// Unknown fields are only warned of: policies with slips are common, and upstream starts with them.
+    pub fn read(mut said: Value) -> Result<Self, String> {
+        loop {
+            let fault = match yaml::leniently::<Self>(&said) {
+                Ok(policy) => return policy.check().map(|()| policy),
+                Err(fault) => fault,
+            };
+            let pointer = fault.unknown_field().map(|place| format!("/{place}").replace(['[', '.'], "/").replace(']', ""));
+            let place = pointer.as_deref().and_then(|pointer| pointer.rsplit_once('/'));
+            place.and_then(|(parent, name)| said.pointer_mut(parent)?.as_object_mut()?.remove(name)).ok_or_else(|| fault.to_string())?;
+            tracing::warn!(%fault, "a field of the audit policy is ignored");
+        }
+    }
+
     /// What upstream does not take either (apis/audit/validation).
-    pub fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), String> {
         if self.rules.is_empty() {
             return Err("loaded illegal policy with 0 rules".into());
         }
@@ -276,18 +291,21 @@ mod tests {
     }
 
     #[test]
+    fn unknown_fields_are_passed_over() {
+        let rule = json!({"level": "Metadata", "verb": ["get"], "users": null, "resources": [{"version": "v1", "resources": ["pods"]}]});
+        let policy = Policy::read(json!({"omitStage": [], "rules": [rule]})).unwrap();
+        assert_eq!(policy.rules[0].resources[0].resources, ["pods"]);
+    }
+
+    #[test]
     fn mistakes_are_named() {
         let check = |rules: Value, expected: &str| {
-            let error = match serde_json::from_value::<Policy>(json!({"rules": rules})) {
-                Ok(policy) => policy.check().unwrap_err(),
-                Err(error) => error.to_string(),
-            };
+            let error = Policy::read(json!({"rules": rules})).unwrap_err();
             assert!(error.contains(expected), "{rules}: {error}");
         };
         check(json!([]), "0 rules");
         check(json!([{"verbs": ["get"]}]), "missing field `level`");
         check(json!([{"level": "All"}]), "unknown variant `All`");
-        check(json!([{"level": "None", "verb": ["get"]}]), "unknown field `verb`");
         check(
             json!([{"level": "None", "nonResourceURLs": ["x"]}]),
             "rules[0].nonResourceURLs[0]: Invalid value: \"x\": non-resource URL rules",

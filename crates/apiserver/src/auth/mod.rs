@@ -193,7 +193,7 @@ pub struct Auth {
     /// Always there beside the flags' authorizers: default roles are made and escalation is checked whatever the mode. `None` in tests.
     pub rbac: Option<Arc<rbac::Rbac>>,
     /// What changes while the server runs; `None` in tests.
-    living: Option<(Arc<jwt::Issuers>, Arc<authorize::Authorizers>)>,
+    living: Option<(Arc<jwt::Issuers>, Arc<authorize::Authorizers>, Arc<authenticate::Chain>)>,
     accounts: Option<Arc<service_account::ServiceAccounts>>,
     /// For how many seconds more the certificates of requests are good.
     pub certificates_left: Histogram,
@@ -241,10 +241,11 @@ impl Auth {
         let certificates_left = certificates_left();
         let narrowly = features.has("ConstrainedImpersonation");
         let chain = authenticate::Chain::new(options, tokens.clone(), authorizer.clone(), anonymous, narrowly, &certificates_left)?;
+        let chain = Arc::new(chain);
         Ok(Self {
-            authenticator: Arc::new(chain),
+            authenticator: chain.clone(),
             certificates_left,
-            living: Some((issuers, authorizer.clone())),
+            living: Some((issuers, authorizer.clone(), chain)),
             reviews: Arc::new(reviews::Reviewer { authorizer: authorizer.clone(), rbac: rbac.clone(), tokens, modes }),
             authorizer,
             tokens: accounts.clone(),
@@ -255,7 +256,8 @@ impl Auth {
 
     /// Fetches the keys of issuers and follows configuration files from now on.
     pub fn start(&self, tasks: &base::Tasks) {
-        if let Some((issuers, authorizers)) = &self.living {
+        if let Some((issuers, authorizers, chain)) = &self.living {
+            chain.start(tasks);
             issuers.start(tasks);
             authorizers.start(tasks);
         }

@@ -173,9 +173,19 @@ impl NodeAuthorizer {
     }
 
     fn any_pod(&self, node: &str, namespace: &str, test: impl Fn(&PodRefs) -> bool) -> bool {
+        // Mostly a pod that is known and has not changed answers, and the others of the namespace need no look.
+        let is_unchanged = |name: &str, revision: i64| {
+            let entry = self.objects.collection::<Pod>().and_then(|pods| pods.get(&format!("{namespace}/{name}")));
+            entry.is_some_and(|entry| entry.revision == revision)
+        };
+        let answers = |pods: &Known| pods.iter().any(|(name, (revision, refs))| test(refs) && is_unchanged(name, *revision));
+        let key = (node.to_owned(), namespace.to_owned());
+        if self.known.lock().get(&key).is_some_and(answers) {
+            return true;
+        }
         let entries = self.objects.entries::<Pod>(Some(namespace), |entry| entry.field("spec.nodeName") == Some(node));
         let mut known = self.known.lock();
-        let pods = known.entry((node.to_owned(), namespace.to_owned())).or_default();
+        let pods = known.entry(key.clone()).or_default();
         pods.retain(|name, _| entries.iter().any(|entry| entry.name() == name));
         let mut found = false;
         for entry in &entries {
@@ -191,7 +201,7 @@ impl NodeAuthorizer {
             found = found || test(&refs);
         }
         if pods.is_empty() {
-            known.remove(&(node.to_owned(), namespace.to_owned()));
+            known.remove(&key);
         }
         found
     }

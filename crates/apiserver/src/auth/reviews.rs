@@ -144,7 +144,7 @@ impl Reviewer {
         }
         review.status = Some(SubjectRulesReviewStatus {
             evaluation_error: (!errors.is_empty()).then(|| errors.join(", ")),
-            incomplete: incomplete || !errors.is_empty(),
+            incomplete,
             non_resource_rules: paths,
             resource_rules: resources,
         });

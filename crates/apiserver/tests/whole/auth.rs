@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use store::{Engine, EngineOptions};
 use tower::ServiceExt;
 
-use crate::server::{Running, start, start_in};
+use crate::server::{Running, skip, start, start_in, until};
 
 struct Server(Running);
 
@@ -164,8 +164,12 @@ async fn roles_take_effect_and_cannot_be_exceeded() {
         from(json!({"spec": {"resourceAttributes": {"verb": "delete", "resource": "pods", "namespace": "team"}}}));
     let status = Api::all(jo.clone()).create(&PostParams::default(), &review).await.unwrap().status.unwrap();
     assert!(status.allowed);
+    // One whose role is missing gives nothing, so the list lacks nothing.
+    let _: RoleBinding = server.create(&server.root(), "team", json!({"metadata": {"name": "lost"}, "subjects": [{"kind": "User", "name": "jo"}], "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "none"}})).await.unwrap();
+    server.0.page("/apis/rbac.authorization.k8s.io/v1/rolebindings").await;
     let rules: SelfSubjectRulesReview = from(json!({"spec": {"namespace": "team"}}));
     let rules = Api::all(jo.clone()).create(&PostParams::default(), &rules).await.unwrap().status.unwrap();
+    assert!(rules.evaluation_error.is_some());
     assert!(!rules.incomplete && rules.resource_rules.len() > 20 && !rules.non_resource_rules.is_empty());
 }
 
@@ -437,4 +441,28 @@ async fn owners_are_taken_away_only_by_who_may_delete() {
     server.0.make("/api/v1/namespaces/default/secrets", json!({"metadata": {"name": "a", "ownerReferences": owners}})).await;
     let (secrets, free) = (Api::<Secret>::namespaced(server.client("jo", &[]), "default"), json!({"metadata": {"ownerReferences": null}}));
     assert!(message(secrets.patch("a", &PatchParams::default(), &Patch::Merge(free)).await).contains("on a resource you can't delete"));
+}
+
+#[tokio::test]
+async fn authorities_for_clients_change_while_the_server_runs() {
+    let now = base::clock::now();
+    let [old, new] = ["old", "new"].map(|name| pki::Authority::create(name, now).unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &old.certificate_pem).unwrap();
+    let server = start(|options| {
+        options.auth.client_ca_file = Some(file.path().into());
+        options.auth.authorization_mode = vec!["RBAC".into()];
+    })
+    .await;
+    let leaves = [&old, &new].map(|authority| authority.issue(&pki::Leaf::client("jo", None), now).unwrap().0);
+    let is_known = async |pem: &str| {
+        let peer = apiserver::auth::PeerCertificates(Arc::from([pki::Certificate::from_pem(pem).unwrap().der]));
+        let request = Request::get("/api").extension(peer).body(Full::new(Bytes::new())).unwrap();
+        server.service.clone().oneshot(request).await.unwrap().status() != 401
+    };
+    assert!(is_known(&leaves[0]).await && !is_known(&leaves[1]).await);
+    std::fs::write(&file, &new.certificate_pem).unwrap();
+    skip(6).await;
+    until("the new authority counts", async || is_known(&leaves[1]).await).await;
+    assert!(!is_known(&leaves[0]).await);
 }

@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use base::clock;
 use hashbrown::HashMap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use pki::verify::ClientRoots;
 use prometheus_client::metrics::histogram::Histogram;
 
 use crate::auth::identity::{CREDENTIAL_ID, mark_authenticated};
 use crate::auth::{AuthError, PeerCertificates, UserInfo};
+use crate::options::file::Living;
 
 const CACHE_SIZE: usize = 4096;
 
 /// Certificates that were verified, by the leaf's DER: a connection shows the same one with each request.
 pub struct Certificates {
-    roots: ClientRoots,
+    file: Living,
+    roots: RwLock<ClientRoots>,
     known: Mutex<HashMap<Box<[u8]>, Verified>>,
     /// For how many seconds more the certificates of requests are good.
     left: Histogram,
@@ -27,8 +29,28 @@ type Verified = (jiff::Timestamp, Arc<UserInfo>);
 
 impl Certificates {
     pub fn new(ca_file: &Path, left: Histogram) -> Result<Self, AuthError> {
-        let roots = pki::files::read_required(ca_file).and_then(|pem| ClientRoots::from_pem(&pem).map_err(|e| e.in_file(ca_file)));
-        Ok(Self { roots: roots.map_err(|e| AuthError(format!("--client-ca-file: {e}")))?, known: Mutex::default(), left })
+        let file = Living::read("--client-ca-file", ca_file).map_err(AuthError)?;
+        let roots = ClientRoots::from_pem(&file.text).map_err(|error| AuthError(file.wrong(&error.to_string())))?;
+        Ok(Self { file, roots: RwLock::new(roots), known: Mutex::default(), left })
+    }
+
+    /// Follows the file from now on.
+    pub fn start(self: &Arc<Self>, tasks: &base::Tasks) {
+        let (certificates, mut file) = (self.clone(), self.file.clone());
+        tasks.spawn("apiserver-client-ca", async move {
+            loop {
+                file.changed().await;
+                file.told(certificates.change(&file.text));
+            }
+        });
+    }
+
+    fn change(&self, pem: &str) -> Result<(), String> {
+        let new = ClientRoots::from_pem(pem).map_err(|error| error.to_string())?;
+        let mut roots = self.roots.write();
+        *roots = new;
+        self.known.lock().clear();
+        Ok(())
     }
 
     /// `None` when the certificate is not believed: other ways to authenticate are tried then.
@@ -39,7 +61,9 @@ impl Certificates {
             self.left.observe(until.as_second().saturating_sub(now.as_second()) as f64);
             return (now <= *until).then(|| user.clone());
         }
-        let certificate = match self.roots.verify(&peer.0, now) {
+        // Held to the end, or what the authorities of before have signed could be remembered after a change.
+        let roots = self.roots.read();
+        let certificate = match roots.verify(&peer.0, now) {
             Ok(certificate) => certificate,
             Err(error) => {
                 tracing::warn!(%error, "a client certificate is refused");

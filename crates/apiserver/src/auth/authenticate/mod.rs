@@ -42,7 +42,7 @@ type NameAndGroups = (String, Vec<String>);
 /// Everything that makes users of requests.
 pub struct Chain {
     front_proxy: Option<FrontProxy>,
-    certificates: Option<Certificates>,
+    certificates: Option<Arc<Certificates>>,
     tokens: Arc<Tokens>,
     anonymous: Option<Arc<UserInfo>>,
     authorizer: Arc<dyn Authorizer>,
@@ -61,15 +61,22 @@ impl Chain {
         certificates_left: &Histogram,
     ) -> Result<Self, AuthError> {
         let nobody = UserInfo { name: ANONYMOUS.into(), groups: vec![UNAUTHENTICATED.into()], ..UserInfo::default() };
+        let certificates = options.client_ca_file.as_deref().map(|file| Certificates::new(file, certificates_left.clone())).transpose()?;
         Ok(Self {
             front_proxy: FrontProxy::new(options)?,
-            certificates: options.client_ca_file.as_deref().map(|file| Certificates::new(file, certificates_left.clone())).transpose()?,
+            certificates: certificates.map(Arc::new),
             tokens,
             anonymous: anonymous.then(|| Arc::new(nobody)),
             authorizer,
             narrowly,
             in_process: Mutex::default(),
         })
+    }
+
+    pub fn start(&self, tasks: &base::Tasks) {
+        if let Some(certificates) = &self.certificates {
+            certificates.start(tasks);
+        }
     }
 
     async fn identify(&self, parts: &mut Parts) -> Result<Arc<UserInfo>, StatusError> {
