@@ -25,6 +25,8 @@ const NOT_COPIED: [&str; 6] = [
 ];
 /// Bytes of revision history kept in an annotation.
 const MAX_HISTORY: usize = 2000;
+/// Of a ReplicaSet's name; the Deployment's is cut to leave room for the hash.
+const MAX_NAME: usize = 253;
 
 /// One ReplicaSet of the Deployment.
 #[derive(Clone, Debug)]
@@ -44,6 +46,11 @@ impl Entry {
 
     pub fn available(&self) -> i32 {
         self.set.status.as_ref().and_then(|status| status.available_replicas).unwrap_or(0)
+    }
+
+    /// Available pods that are not about to go: the status of a set that was made smaller still has those.
+    pub fn staying(&self) -> i32 {
+        self.available().min(self.replicas())
     }
 
     pub fn name(&self) -> &str {
@@ -209,7 +216,8 @@ impl Model {
         let collisions = self.deployment.status.as_ref().and_then(|status| status.collision_count);
         let hash = template::hash(&spec.template, collisions);
         let deployment = &self.deployment.metadata;
-        let name = format!("{}-{hash}", deployment.name.as_deref().unwrap_or_default());
+        let prefix = deployment.name.as_deref().unwrap_or_default();
+        let name = format!("{}-{hash}", prefix.get(..MAX_NAME - 1 - hash.len()).unwrap_or(prefix));
         let mut pod_template = spec.template;
         let labels = pod_template.metadata.get_or_insert_default().labels.get_or_insert_default();
         labels.insert(template::POD_TEMPLATE_HASH.into(), hash.clone());

@@ -128,7 +128,7 @@ fn scale_old(model: &mut Model) -> bool {
     let old = model.active_old();
     let Some(new) = model.new.filter(|_| !old.is_empty()) else { return false };
     let min_available = model.replicas() - model.max_unavailable();
-    let new_unavailable = model.sets[new].replicas() - model.sets[new].available();
+    let new_unavailable = model.sets[new].replicas() - model.sets[new].staying();
     let mut surplus = model.total() - min_available - new_unavailable;
     if surplus <= 0 {
         return false;
@@ -140,7 +140,7 @@ fn scale_old(model: &mut Model) -> bool {
         surplus -= unhealthy;
         scaled |= unhealthy > 0 && model.scale(index, size - unhealthy);
     }
-    let mut spare = model.available() - min_available;
+    let mut spare = model.sets.iter().map(Entry::staying).sum::<i32>() - min_available;
     for &index in &old {
         let size = model.sets[index].replicas();
         let fewer = size.min(spare).max(0);

@@ -101,7 +101,8 @@ pub fn counts(model: &Model, old: &DeploymentStatus, now: Timestamp) -> Deployme
         updated_replicas: Some(updated),
         ready_replicas: Some(statuses().filter_map(|status| status.ready_replicas).sum()),
         available_replicas: Some(available),
-        unavailable_replicas: Some((replicas - available).max(0)),
+        // Also those that could not be created.
+        unavailable_replicas: Some((model.total() - available).max(0)),
         terminating_replicas: Some(statuses().filter_map(|status| status.terminating_replicas).sum()),
         collision_count: old.collision_count,
         conditions: old.conditions.clone(),

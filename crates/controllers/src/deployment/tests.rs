@@ -240,3 +240,47 @@ fn old_sets_beyond_the_limit_are_deleted() {
     assert_eq!(world.sizes(), [0, 1]);
     assert_eq!(world.revision(), Some("4"));
 }
+
+#[test]
+fn a_smaller_size_during_a_broken_rollout_keeps_the_pods_that_serve() {
+    let mut world = World::new(10, "3", "2");
+    world.settle("", 13, 0);
+    world.spec().template = template("2");
+    world.settle("2", 13, 8);
+    world.spec().replicas = Some(4);
+    // The sets' statuses lag behind.
+    while world.step() {}
+    world.run_pods("2");
+    world.settle("2", 7, 2);
+    assert_eq!(world.sizes(), [2, 4]);
+}
+
+#[test]
+fn pods_that_are_about_to_go_are_not_counted_on() {
+    let mut world = World::new(20, "5", "0");
+    world.settle("", 25, 0);
+    world.spec().template = template("2");
+    world.settle("2", 25, 20);
+    // New pods become available while the old set still tells of twenty.
+    for available in 1..=3 {
+        world.sets[1].status.as_mut().unwrap().available_replicas = Some(available);
+        while world.step() {}
+        assert_eq!(world.sizes(), [20 - available, 5 + available]);
+    }
+}
+
+#[test]
+fn pods_that_cannot_be_created_are_unavailable() {
+    let mut world = World::new(2, "1", "0");
+    while world.step() {}
+    assert_eq!(world.deployment.status.unwrap().unavailable_replicas, Some(2));
+}
+
+#[test]
+fn a_long_name_leaves_room_for_the_hash() {
+    let mut world = World::new(1, "1", "0");
+    world.deployment.metadata.name = Some("l".repeat(250));
+    world.step();
+    let name = world.sets[0].metadata.name.as_deref().unwrap();
+    assert_eq!((name.len(), name.ends_with(&format!("l-{}", template::hash(&template("1"), None)))), (253, true));
+}
