@@ -345,6 +345,7 @@ async fn a_daemon_set_covers_the_nodes_and_rolls() {
             && status.observed_generation == set.metadata.generation
     };
     wait_for("a pod on every node", async || covered(3).await).await;
+    cluster.told("SuccessfulCreate", "daemonset-controller").await;
     let patch = json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": "two"}]}}}});
     sets.patch("agent", &PatchParams::default(), &Patch::Strategic(patch)).await.expect("patched");
     let images = async || {
@@ -858,4 +859,80 @@ async fn a_new_kind_is_counted_and_collected_at_once() {
     println!("a new kind is counted after {counted:?}, and collected after {:?}", began.elapsed());
     // Well under a second where the machine has nothing else to do; without a word of the definition it takes more than 7.
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_that_is_held_says_that_it_is_empty() {
+    let cluster = cluster().await;
+    let namespaces = Api::<Namespace>::all(cluster.client.clone());
+    let held = json!({"metadata": {"name": "team", "finalizers": ["example.com/hold"]}});
+    namespaces.create(&PostParams::default(), &serde_json::from_value(held.clone()).expect("a namespace")).await.expect("created");
+    namespaces.list(&ListParams::default()).await.expect("the cache has it");
+    let secrets = Api::<Secret>::namespaced(cluster.client.clone(), "team");
+    secrets.create(&PostParams::default(), &serde_json::from_value(held).expect("a secret")).await.expect("created");
+    namespaces.delete("team", &DeleteParams::default()).await.expect("marked");
+    let content = async || {
+        let conditions = namespaces.get("team").await.expect("it stays").status?.conditions?;
+        conditions.into_iter().find(|condition| condition.type_ == "NamespaceContentRemaining")?.reason
+    };
+    wait_for("the secret remains", async || content().await.as_deref() == Some("SomeResourcesRemain")).await;
+    secrets.patch("team", &PatchParams::default(), &Patch::Merge(json!({"metadata": {"finalizers": null}}))).await.expect("patched");
+    wait_for("nothing remains", async || content().await.as_deref() == Some("ContentRemoved")).await;
+}
+
+impl Cluster {
+    /// Waits for an event of this reason from this component.
+    async fn told(&self, reason: &str, component: &str) {
+        let fits = |event: &Event| {
+            event.reason.as_deref() == Some(reason)
+                && event.source.as_ref().and_then(|source| source.component.as_deref()) == Some(component)
+        };
+        wait_for(reason, async || self.api::<Event>().list(&ListParams::default()).await.expect("a list").iter().any(fits)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_silent_node_costs_its_pods_their_readiness() {
+    let cluster = cluster().await;
+    let nodes = Api::<Node>::all(cluster.client.clone());
+    nodes
+        .create(&PostParams::default(), &serde_json::from_value(json!({"metadata": {"name": "one"}})).expect("a node"))
+        .await
+        .expect("created");
+    cluster
+        .create::<Pod>(json!({"metadata": {"name": "p"}, "spec": {"nodeName": "one", "containers": [{"name": "c", "image": "i"}]}}))
+        .await;
+    let is_ready = async || {
+        let status = cluster.api::<Pod>().get("p").await.expect("a pod").status.unwrap_or_default();
+        status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    };
+    wait_for("the pod is ready", async || is_ready().await).await;
+    // A taint that comes and goes shows that the controller has been through with the node.
+    let report = async |status: &str| {
+        let patch = json!({"status": {"conditions": [{"type": "Ready", "status": status}]}});
+        nodes.patch_status("one", &PatchParams::default(), &Patch::Merge(patch)).await.expect("patched");
+        let has_taints =
+            async || nodes.get("one").await.expect("a node").spec.and_then(|spec| spec.taints).is_some_and(|all| !all.is_empty());
+        wait_for("the taints", async || has_taints().await == (status != "True")).await;
+    };
+    for status in ["True", "False", "True"] {
+        report(status).await;
+    }
+    assert!(is_ready().await);
+    report("Unknown").await;
+    wait_for("the pod is not ready", async || !is_ready().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_says_which_pod_it_waits_for() {
+    let cluster = cluster().await;
+    let class = json!({"metadata": {"name": "late"}, "provisioner": "example.com", "volumeBindingMode": "WaitForFirstConsumer"});
+    let classes = Api::<StorageClass>::all(cluster.client.clone());
+    classes.create(&PostParams::default(), &serde_json::from_value(class).expect("a class")).await.expect("created");
+    cluster.create::<PersistentVolumeClaim>(claim("data", Some("late"))).await;
+    cluster.told("WaitForFirstConsumer", "persistentvolume-controller").await;
+    let mount =
+        json!({"containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]});
+    cluster.create::<Pod>(json!({"metadata": {"name": "user"}, "spec": mount})).await;
+    cluster.told("WaitForPodScheduled", "persistentvolume-controller").await;
 }

@@ -57,7 +57,7 @@ impl DaemonSetController {
             pods,
             nodes: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
-            recorder: context.recorder(SERVICE_ACCOUNT),
+            recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "daemonset-controller", ""),
             written: Written::default(),
             written_revisions: Written::default(),
             own: Written::default(),

@@ -50,7 +50,7 @@ impl DisruptionController {
             stateful_sets: context.informer(),
             replication_controllers: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
-            recorder: context.recorder(SERVICE_ACCOUNT),
+            recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "controllermanager", ""),
             own: Written::default(),
         }
     }
@@ -101,7 +101,7 @@ impl DisruptionController {
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &resource.api);
         match objects.get_scale(&manager.name).await {
             Ok(scale) => Ok(scale.spec.and_then(|spec| spec.replicas).unwrap_or(0)),
-            Err(kube::Error::Api(status)) if status.is_not_found() => {
+            Err(kube::Error::Api(status)) if status.code == 404 => {
                 Err(Error::Retry(format!("{} does not implement the scale subresource", resource.title())))
             }
             Err(error) => Err(error.into()),

@@ -48,7 +48,7 @@ impl EndpointSliceController {
             nodes: context.informer(),
             slices,
             client: context.client(SERVICE_ACCOUNT),
-            recorder: context.recorder(SERVICE_ACCOUNT),
+            recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "endpoint-slice-controller", ""),
             written: Written::default(),
             max_per_slice,
         }

@@ -20,6 +20,7 @@ const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
+const NOT_MIRRORED: [&str; 2] = ["endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration"];
 const BY_SERVICE: &str = "mirrored service";
 /// Addresses mirrored of one subset.
 const MAX_PER_SUBSET: usize = 1000;
@@ -60,6 +61,7 @@ fn plan(endpoints: &Endpoints, existing: &[Arc<EndpointSlice>], max: usize) -> P
                 && known.ports == slice.ports
                 && known.endpoints == slice.endpoints
                 && known.metadata.labels == slice.metadata.labels
+                && known.metadata.annotations == slice.metadata.annotations
         };
         match left.iter().position(same) {
             Some(index) => {
@@ -75,6 +77,7 @@ fn plan(endpoints: &Endpoints, existing: &[Arc<EndpointSlice>], max: usize) -> P
                 let known = left.remove(index);
                 let mut metadata = known.metadata.clone();
                 metadata.labels = slice.metadata.labels.clone();
+                metadata.annotations = slice.metadata.annotations.clone();
                 plan.update.push(EndpointSlice { metadata, ..slice });
             }
             None => plan.create.push(slice),
@@ -132,7 +135,10 @@ fn metadata(endpoints: &Endpoints) -> ObjectMeta {
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     labels.insert(SERVICE_NAME.into(), name.clone());
+    let mut annotations = endpoints.metadata.annotations.clone().unwrap_or_default();
+    annotations.retain(|key, _| !NOT_MIRRORED.contains(&key.as_str()));
     ObjectMeta {
+        annotations: (!annotations.is_empty()).then_some(annotations),
         generate_name: Some(format!("{name}-")),
         namespace: endpoints.metadata.namespace.clone(),
         labels: Some(labels),
@@ -255,5 +261,16 @@ mod tests {
         let mut skipped = object.clone();
         skipped.metadata.labels = Some(BTreeMap::from([(SKIP.to_owned(), "true".to_owned())]));
         assert!(!is_mirrored(Some(&service(json!({}))), &skipped));
+    }
+
+    #[test]
+    fn annotations_are_mirrored() {
+        let mut object = endpoints(json!([{"addresses": [{"ip": "10.0.0.1"}], "ports": [{"port": 80}]}]));
+        let existing: Vec<_> = plan(&object, &[], 100).create.into_iter().map(Arc::new).collect();
+        let keys = ["team", "kubectl.kubernetes.io/last-applied-configuration"];
+        object.metadata.annotations = Some(keys.map(|key| (key.to_owned(), "a".to_owned())).into());
+        let updated: Vec<_> = plan(&object, &existing, 100).update.into_iter().map(Arc::new).collect();
+        assert_eq!(json!(updated[0].metadata.annotations), json!({"team": "a"}));
+        assert!(plan(&object, &updated, 100).update.is_empty());
     }
 }

@@ -148,12 +148,15 @@ impl Controller for NamespaceController {
         let work = async {
             let namespace = self.write_status(Namespace::clone(&namespace), None).await?;
             let round = self.round(key).await?;
+            // One that other finalizers hold must not go on telling of what is gone.
+            if !round.is_empty() || is_held_by_others(&namespace) {
+                let conditions = plan::conditions(&namespace, &round, base::clock::now());
+                self.write_status(namespace, conditions).await?;
+            }
             if round.is_empty() {
                 self.finalize(key).await?;
                 return Ok(Next::Done);
             }
-            let conditions = plan::conditions(&namespace, &round, base::clock::now());
-            self.write_status(namespace, conditions).await?;
             if let Some(cause) = round.discovery_failure().or_else(|| round.delete_errors.first().cloned()) {
                 return Err(Error::Retry(cause));
             }
@@ -166,6 +169,11 @@ impl Controller for NamespaceController {
             other => other,
         }
     }
+}
+
+fn is_held_by_others(namespace: &Namespace) -> bool {
+    let mut of_spec = namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
+    !namespace.finalizers().is_empty() || of_spec.any(|finalizer| finalizer != FINALIZER)
 }
 
 /// Other groups may have pods of their own, `metrics.k8s.io` does.

@@ -203,7 +203,8 @@ impl NodeLifecycle {
                 _ => {}
             }
         }
-        let are_marked = execute.is_none() || self.mark_pods(&self.pods.by_index(BY_NODE, name)).await;
+        // A kubelet that says that it is not ready still speaks for its pods, which may well serve.
+        let are_marked = execute != Some(UNREACHABLE) || self.mark_pods(&self.pods.by_index(BY_NODE, name)).await;
         if let Some(error) = failed {
             return Err(error);
         }
@@ -212,7 +213,7 @@ impl NodeLifecycle {
         Ok(if (execute.is_some() && waits) || !are_marked { Next::After(self.settings.monitor_period) } else { Next::Done })
     }
 
-    /// Pods of a node that is not ready are not ready (`MarkPodsNotReady`). False if one is left to be tried again.
+    /// Pods of a node that is silent are not ready (`MarkPodsNotReady`). False if one is left to be tried again.
     async fn mark_pods(&self, all: &[Arc<KnownPod>]) -> bool {
         let mut are_marked = true;
         for pod in all.iter().filter(|pod| pods::is_ready(pod)) {

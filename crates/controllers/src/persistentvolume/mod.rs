@@ -120,6 +120,13 @@ impl Controller for PersistentVolumeBinder {
         });
         let (on, claims) = (queue.clone(), self.claims.clone());
         self.classes.on_change(move |_| unbound(&claims, &on));
+        // A claim that waits for a consumer says which pod it has got.
+        let (on, claims) = (queue.clone(), self.claims.clone());
+        self.pods.on_change(move |delta| {
+            let Delta::Added(pod) = delta else { return };
+            let used = pod.claims().filter_map(|(name, _)| claims.get(pod.metadata.namespace.as_deref(), &name));
+            used.filter(|claim| volume_name(claim).is_none()).for_each(|claim| on.add(client::key_of(&*claim)));
+        });
     }
 
     async fn synced(&self) {

@@ -82,7 +82,7 @@ impl TaintEviction {
             pods,
             nodes: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
-            recorder: context.recorder(SERVICE_ACCOUNT),
+            recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "taint-eviction-controller", ""),
             doomed: Doomed::default(),
         }
     }
