@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::Node;
+use api::core::v1::{Node, PodResourceClaimStatus};
 use api::scheduling::v1alpha2::PodGroup;
 use base::clock;
 use client::known::KnownPod;
@@ -17,6 +17,7 @@ use crate::cycle::{self, Chance};
 use crate::framework::{ClusterEvent, Events, VolumeWrite};
 use crate::gangs::Report;
 use crate::no_fit::NoFit;
+use crate::plugins::dynamic_resources;
 use crate::preemption::{self, Room};
 use crate::profile::Profile;
 use crate::state::queue::QueuedPod;
@@ -88,6 +89,11 @@ pub struct Outcome {
     pub writes: Vec<VolumeWrite>,
 }
 
+/// The claims that were made for the pod or its group.
+fn claims(pod: &KnownPod) -> Option<&[PodResourceClaimStatus]> {
+    pod.status.as_ref()?.resource_claim_statuses.as_deref()
+}
+
 impl Placer {
     pub fn new(rules: Arc<Rules>, wake: Arc<Notify>, initial_backoff: Duration, max_backoff: Duration) -> Self {
         let queue = Queue::new(initial_backoff, max_backoff);
@@ -138,9 +144,18 @@ impl Placer {
                 self.wake_others(&ClusterEvent::PodPlaced(&queued.pod));
                 self.admit(queued, node, now);
             }
+            Err(no_fit) if self.is_too_early(&queued.pod, &no_fit) => {
+                self.queue.put_unschedulable(queued, vec![dynamic_resources::NAME], false, now);
+            }
             Err(no_fit) => self.reject(queued, no_fit, now),
         }
         self.see_off(guest);
+    }
+
+    /// A controller has yet to make a claim from its template. That is how every such pod begins, and no failure to tell of.
+    fn is_too_early(&self, pod: &PodInfo, no_fit: &NoFit) -> bool {
+        no_fit.rejected_by.contains(dynamic_resources::NAME)
+            && self.cluster.devices.of_pod(&pod.pod).is_err_and(|missing| missing.resource_claim_name.is_none())
     }
 
     /// The pod with the node on which room is kept for it.
@@ -310,8 +325,8 @@ impl Placer {
         self.follow_nomination(old, &info);
         self.in_group(pod, |groups| groups.pod_waits(pod));
         let gated = self.is_gated(&info);
-        // Only a change of what the user wrote is worth another try: our own status report is not.
-        let retry = old.is_none_or(|old| !old.has_spec_of(pod) || old.metadata.labels != pod.metadata.labels);
+        // Only a change of what the user wrote, or news of its claims, is worth another try: our own status report is not.
+        let retry = old.is_none_or(|old| !old.has_spec_of(pod) || old.metadata.labels != pod.metadata.labels || claims(old) != claims(pod));
         self.queue.update(info, gated, retry, clock::monotonic());
         self.wake.notify_one();
     }

@@ -11,6 +11,9 @@ use crate::framework::{Plugin, Points};
 use crate::plugins::{self, ABSENT, BUILT_IN};
 use crate::profile::{Profile, Stages};
 
+/// Points that upstream's plugins extend and ours have no need of.
+const IDLE: [(&str, &str); 3] = [("preEnqueue", "DynamicResources"), ("preEnqueue", "DefaultPreemption"), ("score", "VolumeBinding")];
+
 impl ConfigFile {
     /// The profiles; the default one where the file names none.
     pub fn profiles(&self, features: &Features) -> Result<Vec<Profile>, SchedulerError> {
@@ -78,6 +81,11 @@ fn check_names(file: &ProfileFile, list: &[(Box<dyn Plugin>, i64)]) -> Result<()
         for plugin in set.enabled.iter().chain(set.disabled.iter().filter(|plugin| plugin.name != "*")) {
             let name = plugin.name.as_str();
             if !BUILT_IN.contains(&name) && !ABSENT.contains(&name) && !list.iter().any(|(known, _)| known.name() == name) {
+                if !names(&set.enabled, name) {
+                    // Files switch off what earlier versions had.
+                    tracing::warn!(plugin = name, point, "there is no such plugin to switch off");
+                    continue;
+                }
                 let known: Vec<&str> = list.iter().map(|(plugin, _)| plugin.name()).collect();
                 return Err(format!("plugins.{point}: plugin {name:?} does not exist; those that do are {}", known.join(", ")));
             }
@@ -124,6 +132,9 @@ impl Chosen<'_> {
         for plugin in &set.enabled {
             let Some(place) = self.all.iter().position(|(known, _)| known.name() == plugin.name) else { continue };
             if !self.all[place].0.points().has(point) {
+                if IDLE.contains(&(field, plugin.name.as_str())) {
+                    continue;
+                }
                 return Err(format!("plugins.{field}: plugin {:?} does not extend {field}", plugin.name));
             }
             if own.contains(&place) {

@@ -95,3 +95,11 @@ fn mistakes_are_named() {
         check(&text, wanted);
     }
 }
+
+#[test]
+fn names_that_upstream_takes_change_nothing() {
+    let early = "preEnqueue: {enabled: [{name: DynamicResources}, {name: DefaultPreemption}]}";
+    let score = "score: {enabled: [{name: VolumeBinding}], disabled: [{name: NodeResourcesLeastAllocated}]}";
+    let (told, usual) = (first(&format!("profiles: [{{plugins: {{{early}, {score}}}}}]")), first(""));
+    assert_eq!((told.stages.pre_enqueue, told.stages.score), (usual.stages.pre_enqueue, usual.stages.score));
+}

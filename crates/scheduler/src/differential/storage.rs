@@ -181,11 +181,15 @@ impl Storage {
         }
         let labels = labels_of(&node.metadata.labels);
         let is_one_of = |key: &str, values: &[String]| labels.get(key).is_some_and(|value| values.contains(value));
-        if self.mounted(pod).any(|claim| claim.place.as_ref().is_some_and(|(key, values)| !is_one_of(key, values))) {
-            return refused("node(s) didn't match PersistentVolume's node affinity", false);
-        }
+        let mut reasons = Vec::new();
         if self.mounted(pod).any(|claim| claim.place.is_none() && !is_one_of(ZONE, &["east".into(), "west".into()])) {
-            return refused("node(s) didn't find available persistent volumes to bind", false);
+            reasons.push("node(s) didn't find available persistent volumes to bind".to_owned());
+        }
+        if self.mounted(pod).any(|claim| claim.place.as_ref().is_some_and(|(key, values)| !is_one_of(key, values))) {
+            reasons.push("node(s) didn't match PersistentVolume's node affinity".to_owned());
+        }
+        if !reasons.is_empty() {
+            return Some((reasons, false));
         }
         let elsewhere = |zones: &str| labels.get(ZONE).is_some_and(|zone| !zones.split("__").any(|one| one == zone));
         if self.mounted(pod).any(|claim| claim.zones.is_some_and(elsewhere)) {

@@ -183,3 +183,36 @@ fn a_victim_is_called_off_only_while_it_waits_for_its_volumes() {
     assert!(placer.preparing.is_empty() && placer.call_off("victim", "a"));
     assert!(!placer.cluster.is_placed("victim") && is_placed(&mut placer));
 }
+
+#[test]
+fn a_pod_waits_in_silence_for_the_claim_of_its_template() {
+    let mut placer = placer("9");
+    let spec = json!({ "containers": [], "resourceClaims": [{ "name": "gpu", "resourceClaimTemplateName": "t" }] });
+    let pod = json!({ "metadata": { "name": "p", "uid": "p" }, "spec": spec });
+    placer.pod_changed(&Delta::Added(Arc::new(serde_json::from_value(pod).unwrap())));
+    assert!(next(&mut placer).is_none());
+    let owner = json!({ "apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "p", "controller": true });
+    let metadata =
+        json!({ "name": "p-gpu", "annotations": { "resource.kubernetes.io/pod-claim-name": "gpu" }, "ownerReferences": [owner] });
+    let claim = serde_json::from_value(json!({ "metadata": metadata, "spec": {} })).unwrap();
+    placer.cluster.devices.claims.changed(&Delta::Added(Arc::new(claim)));
+    placer.wake_others(&ClusterEvent::VolumesChanged);
+    assert!(is_placed(&mut placer));
+}
+
+#[test]
+fn a_claim_that_its_status_names_wakes_a_pod() {
+    let with = |status: Value| -> Arc<KnownPod> {
+        let spec = json!({ "containers": [], "resourceClaims": [{ "name": "gpu", "resourceClaimTemplateName": "t" }] });
+        let pod = json!({ "metadata": { "name": "p", "namespace": "n", "uid": "p" }, "spec": spec, "status": status });
+        Arc::new(serde_json::from_value(pod).unwrap())
+    };
+    let mut placer = placer("9");
+    let claim = serde_json::from_value(json!({ "metadata": { "name": "of-group", "namespace": "n" }, "spec": {} })).unwrap();
+    placer.cluster.devices.claims.changed(&Delta::Added(Arc::new(claim)));
+    placer.pod_changed(&Delta::Added(with(json!({}))));
+    assert!(!is_placed(&mut placer));
+    let new = with(json!({ "resourceClaimStatuses": [{ "name": "gpu", "resourceClaimName": "of-group" }] }));
+    placer.pod_changed(&Delta::Updated { old: with(json!({})), new });
+    assert!(is_placed(&mut placer));
+}

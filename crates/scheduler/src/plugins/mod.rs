@@ -2,7 +2,7 @@
 
 mod balanced_allocation;
 mod default_preemption;
-mod dynamic_resources;
+pub mod dynamic_resources;
 pub mod gang_scheduling;
 mod image_locality;
 mod inter_pod_affinity;

@@ -10,6 +10,7 @@ use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::selector::Selector;
 use api::storage::v1::StorageClass;
 use api::volumes::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotate, annotation, volume_name, volume_spec};
+use base::Order;
 
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreBind, PreFilter, Refusal, Rejection, VolumeWrite};
 use crate::state::affinity::NodeAffinity;
@@ -20,7 +21,7 @@ const ELSEWHERE: &str = "node(s) didn't match PersistentVolume's node affinity";
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 const VANISHED: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 const NO_ROOM: &str = "node(s) did not have enough free storage";
-/// By the code of a refusal.
+/// The code of a refusal has a bit for each.
 const REASONS: [&str; 4] = [ELSEWHERE, NO_VOLUME, VANISHED, NO_ROOM];
 
 pub struct VolumeBinding;
@@ -70,6 +71,7 @@ impl Needs {
         let (all, promises) = (known.volumes.list(), known.promises.lock());
         let promises: Vec<&Promise> = promises.iter().filter(|promise| cluster.is_placed(&promise.pod)).collect();
         let taken: HashSet<&str> = promises.iter().filter_map(|promise| promise.volume.as_deref()).collect();
+        let mut is_unbound = false;
         for (name, own) in &pod.claims {
             let Some(claim) = known.claims.get(&pod.key.namespace, name) else {
                 return Err(match own {
@@ -96,6 +98,8 @@ impl Needs {
                 (Some(volume), _) if annotation(&claim.metadata, BIND_COMPLETED).is_some() => {
                     needs.bound.push(known.volumes.get("", volume).map(|volume| place(volume)));
                 }
+                // Two volumes of the pod name it.
+                (None, Some(_)) if needs.waiting.iter().any(|other| Arc::ptr_eq(&other.claim, claim)) => {}
                 (None, Some(class)) => {
                     let meant = volumes::meant_for(claim, &all).map(|volume| vec![volume]);
                     let mut fitting = meant.unwrap_or_else(|| volumes::candidates(claim, &all));
@@ -104,25 +108,38 @@ impl Needs {
                         Some(own) => own.volume == volume.metadata.name,
                         None => !taken.contains(volume.metadata.name.as_deref().unwrap_or_default()),
                     });
+                    // Unlike the controller's choice, this one goes by size alone.
+                    fitting.order_by_cached_key(|volume| volumes::capacity(volume));
                     let volumes = fitting.into_iter().map(|volume| (volume.clone(), place(volume))).collect();
                     let (room, promised) = (room(claim, class, known), own.map(|own| own.node.clone()));
                     needs.waiting.push(Waiting { claim: claim.clone(), volumes, class: class.clone(), room, promised });
                 }
-                _ => return Err("pod has unbound immediate PersistentVolumeClaims".into()),
+                _ => is_unbound = true,
             }
         }
+        // It may pass by itself, so what is wrong with another claim is told first.
+        if is_unbound {
+            return Err("pod has unbound immediate PersistentVolumeClaims".into());
+        }
+        needs.waiting.order_by_key(|waiting| volumes::requested(&waiting.claim));
         Ok(needs)
     }
 
     /// What is to be written so that the claims get volumes on this node, or why they cannot.
     fn writes(&self, node: &NodeInfo) -> Result<Vec<VolumeWrite>, &'static str> {
-        let here = |affinity: &NodeAffinity| affinity.required_holds(&node.name, node.labels());
+        self.reaches_bound(node)?;
+        self.for_waiting(node)
+    }
+
+    fn reaches_bound(&self, node: &NodeInfo) -> Result<(), &'static str> {
         if self.bound.iter().any(Option::is_none) {
             return Err(VANISHED);
         }
-        if !self.bound.iter().flatten().all(here) {
-            return Err(ELSEWHERE);
-        }
+        if self.bound.iter().flatten().all(|place| place.required_holds(&node.name, node.labels())) { Ok(()) } else { Err(ELSEWHERE) }
+    }
+
+    fn for_waiting(&self, node: &NodeInfo) -> Result<Vec<VolumeWrite>, &'static str> {
+        let here = |affinity: &NodeAffinity| affinity.required_holds(&node.name, node.labels());
         let (mut writes, mut taken) = (Vec::new(), Vec::new());
         for Waiting { claim, volumes, class, room, promised } in &self.waiting {
             let selected = annotation(&claim.metadata, SELECTED_NODE);
@@ -170,12 +187,15 @@ fn provisions(class: &StorageClass, node: &NodeInfo) -> bool {
 
 impl Filter for Needs {
     fn test(&self, node: &NodeInfo, _cluster: &Cache) -> Result<(), Refusal> {
-        let code = |reason| REASONS.iter().position(|known| *known == reason).unwrap_or_default() as u32;
-        self.writes(node).map(drop).map_err(|reason| Refusal::last(code(reason)))
+        let bit = |reason| 1 << REASONS.iter().position(|known| *known == reason).unwrap_or_default();
+        match self.reaches_bound(node).err().map_or(0, bit) | self.for_waiting(node).err().map_or(0, bit) {
+            0 => Ok(()),
+            code => Err(Refusal::last(code)),
+        }
     }
 
     fn reasons(&self, code: u32) -> Vec<Cow<'static, str>> {
-        vec![REASONS[code as usize].into()]
+        REASONS.iter().enumerate().filter(|(at, _)| code & (1 << at) != 0).map(|(_, reason)| (*reason).into()).collect()
     }
 }
 

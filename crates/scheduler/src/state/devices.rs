@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api::core::v1::PodResourceClaim;
 use api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
 use client::known::KnownPod;
@@ -56,16 +57,16 @@ impl Devices {
         self.claims.iter().find(|claim| claim_id(claim) == pod_uid)
     }
 
-    /// The pod's claims by the names that it gives them; the error is the name of one that is not there.
-    pub fn of_pod(&self, pod: &KnownPod) -> Result<Vec<Arc<ResourceClaim>>, String> {
+    /// The pod's claims by the names that it gives them; the error is one that is not there.
+    pub fn of_pod<'p>(&self, pod: &'p KnownPod) -> Result<Vec<Arc<ResourceClaim>>, &'p PodResourceClaim> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let wanted = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
         let mut made: Option<HashMap<String, Arc<ResourceClaim>>> = None;
-        let mut find = |wanted: &api::core::v1::PodResourceClaim| match &wanted.resource_claim_name {
+        let mut find = |wanted: &PodResourceClaim| match &wanted.resource_claim_name {
             Some(name) => self.claims.get(namespace, name).cloned(),
             None => made.get_or_insert_with(|| self.made_for(pod)).get(&wanted.name).cloned().or_else(|| self.shown(pod, &wanted.name)),
         };
-        wanted.map(|wanted| find(wanted).ok_or_else(|| wanted.name.clone())).collect()
+        wanted.map(|wanted| find(wanted).ok_or(wanted)).collect()
     }
 
     /// The claim that the pod's status names: it may have been made for its group.

@@ -94,11 +94,13 @@ fn requests(container: &Container, resizing: Option<&Resizing>) -> Resources {
     most
 }
 
-fn or_default(mut resources: Resources) -> Resources {
-    if resources.milli_cpu == 0 {
+/// Who writes a request of 0 means it.
+fn or_default(container: &Container, mut resources: Resources) -> Resources {
+    let names = |name: &str| container.resources.as_ref().and_then(|r| r.requests.as_ref()).is_some_and(|all| all.contains_key(name));
+    if resources.milli_cpu == 0 && !names("cpu") {
         resources.milli_cpu = DEFAULT_MILLI_CPU;
     }
-    if resources.memory == 0 {
+    if resources.memory == 0 && !names("memory") {
         resources.memory = DEFAULT_MEMORY_BYTES;
     }
     resources
@@ -111,7 +113,7 @@ pub fn of_pod(spec: &PodSpec, resizing: Option<&Resizing>) -> Resources {
 
 /// The same with the default amounts for containers that ask for nothing; only for scoring.
 pub fn of_pod_for_scoring(spec: &PodSpec, resizing: Option<&Resizing>) -> Resources {
-    total(spec, |container| or_default(requests(container, resizing)))
+    total(spec, |container| or_default(container, requests(container, resizing)))
 }
 
 fn total(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
@@ -181,5 +183,12 @@ mod tests {
         check(json!({ "containers": [container("a", "100m", "10")], "initContainers": [sidecar, container("i", "300m", "1")] }), 500, 110);
         check(json!({ "containers": [container("a", "100m", "10")], "overhead": { "cpu": "50m" } }), 150, 10);
         check(json!({ "containers": [container("a", "100m", "10")], "resources": { "requests": { "cpu": "2" } } }), 2000, 10);
+    }
+
+    #[test]
+    fn a_request_of_zero_gets_no_default() {
+        let spec = json!({ "containers": [container("a", "0", "0"), { "name": "b" }] });
+        let seen = of_pod_for_scoring(&serde_json::from_value(spec).unwrap(), None);
+        assert_eq!((seen.milli_cpu, seen.memory), (100, 200 << 20));
     }
 }

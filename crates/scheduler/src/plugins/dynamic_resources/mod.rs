@@ -29,6 +29,8 @@ use offers::Slices;
 use selector::Selectors;
 use shares::Taken;
 
+pub const NAME: &str = "DynamicResources";
+
 /// Keeps a claim while it has devices.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// As many pods may share a claim.
@@ -92,7 +94,10 @@ impl<'a> Needs<'a> {
     /// The error is why no node can do.
     fn new(plugin: &'a DynamicResources, pod: &'a PodInfo, cluster: &Cache) -> Result<Self, String> {
         let devices = &cluster.devices;
-        let mut claims = devices.of_pod(&pod.pod).map_err(|name| format!("pod claim {name:?}: ResourceClaim not created yet"))?;
+        let mut claims = devices.of_pod(&pod.pod).map_err(|missing| match &missing.resource_claim_name {
+            Some(name) => format!("could not find ResourceClaim \"{}/{name}\"", pod.key.namespace),
+            None => format!("pod claim {:?}: ResourceClaim not created yet", missing.name),
+        })?;
         let mut backed = extended::backed(pod, cluster);
         let own = if backed.is_empty() { None } else { devices.for_resources(&pod.uid).cloned() };
         claims.extend(own.clone());
@@ -263,7 +268,7 @@ fn shown(claim: &ResourceClaim, pod: &PodInfo, cluster: &Cache) -> Option<Volume
 
 impl Plugin for DynamicResources {
     fn name(&self) -> &'static str {
-        "DynamicResources"
+        NAME
     }
 
     fn points(&self) -> Points {

@@ -76,6 +76,8 @@ fn a_pod_gets_a_device() {
     assert_eq!(says(&plugin, &mut cluster, &first, "b"), "resourceclaim not available on the node");
     let missing = pod("missing", json!([{"name": "gpu", "resourceClaimTemplateName": "t"}]));
     assert_eq!(says(&plugin, &mut cluster, &missing, "a"), "pod claim \"gpu\": ResourceClaim not created yet");
+    let misspelt = pod("misspelt", json!([{"name": "gpu", "resourceClaimName": "on"}]));
+    assert_eq!(says(&plugin, &mut cluster, &misspelt, "a"), "could not find ResourceClaim \"n/on\"");
 }
 
 /// A driver attaches the device first, and says so.

@@ -131,3 +131,29 @@ fn drivers_tell_where_they_have_room() {
     let has = |zone: &str| room.iter().any(|place| place.matches(&[("zone".to_owned(), zone.to_owned())].into()));
     assert_eq!(["much", "little", "small"].map(has), [true, false, false]);
 }
+
+#[test]
+fn a_claim_that_is_named_twice_gets_one_volume() {
+    let (claims, volumes) = ([claim("c", "static", json!({}), None)], [volume("v", "a", "static"), volume("w", "a", "static")]);
+    check(&["c", "c"], &claims, &volumes[..1], ["volume v", NO_VOLUME]);
+    check(&["c", "c"], &claims, &volumes, ["volume v", NO_VOLUME]);
+}
+
+#[test]
+fn the_smallest_claim_chooses_first_and_takes_the_smallest_volume() {
+    let mut claims = ["large", "small"].map(|name| claim(name, "static", json!({}), None));
+    claims[0]["spec"]["resources"]["requests"]["storage"] = "2Gi".into();
+    let mut volumes = [volume("v", "a", "static"), volume("w", "a", "static")];
+    (volumes[0]["spec"]["capacity"]["storage"], volumes[1]["spec"]["capacity"]["storage"]) = ("9Gi".into(), "2Gi".into());
+    volumes[1]["spec"]["accessModes"] = json!(["ReadWriteOnce", "ReadWriteMany"]);
+    check(&["small"], &claims, &volumes, ["volume w", NO_VOLUME]);
+    let cluster = cluster(&claims, &volumes);
+    assert_eq!(Needs::new(&pod("p", &["large", "small"]), &cluster).unwrap().waiting[0].claim.metadata.name.as_deref(), Some("small"));
+}
+
+#[test]
+fn what_is_told_of_several_claims() {
+    check(&["c", "gone"], &[claim("c", "now", json!({}), None)], &[], ["persistentvolumeclaim \"gone\" not found"; 2]);
+    let claims = [claim("c", "now", json!({BIND_COMPLETED: "yes"}), Some("v")), claim("d", "static", json!({}), None)];
+    check(&["c", "d"], &claims, &[volume("v", "a", "now")], [NO_VOLUME, &format!("{ELSEWHERE},{NO_VOLUME}")]);
+}
