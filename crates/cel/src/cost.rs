@@ -18,6 +18,8 @@ pub enum Price {
     Affix,
     /// Makes a short text of what is none.
     Print,
+    /// Gives its argument.
+    Same,
     Equal,
     Order,
     Sum,
@@ -25,6 +27,7 @@ pub enum Price {
     Contains,
     Regex,
     Replace,
+    Split,
     Join,
     /// All that is in a list is read.
     Traverse,
@@ -73,6 +76,8 @@ impl Size {
 pub struct Argument<'t> {
     pub ty: &'t Type,
     pub size: Size,
+    /// Its value, if that is a whole number in the source.
+    pub number: Option<u64>,
 }
 
 /// What it costs to read so many characters.
@@ -98,7 +103,7 @@ impl Price {
     pub fn of(self, args: &[Value<'_>]) -> u64 {
         let size = |index: usize| args.get(index).map_or(0, Value::size);
         match self {
-            Self::One | Self::Print => 1,
+            Self::One | Self::Print | Self::Same => 1,
             Self::Fixed(cost) => cost,
             Self::Affix => read(size(0)),
             Self::Text(times) | Self::Kept(times) => read(size(0).saturating_mul(times)),
@@ -114,7 +119,7 @@ impl Price {
             Self::In => 1,
             Self::Contains => read(size(0)).saturating_mul(read(size(1))),
             Self::Regex => regex(size(0), size(1)),
-            Self::Replace => read(size(0).saturating_mul(2)),
+            Self::Replace | Self::Split => read(size(0).saturating_mul(2)),
             Self::Join | Self::Traverse => args.first().map_or(0, traverse),
             Self::Copy => 1 + size(0) / 10,
             Self::Square => size(0).saturating_mul(size(0)) / 2 + 1,
@@ -133,21 +138,23 @@ impl Price {
     pub fn estimate(self, args: &[Argument<'_>], result: &Type) -> (u64, Size) {
         let size = |index: usize| args.get(index).map_or(0, |arg| arg.size.max);
         let long = |index: usize| args.get(index).is_some_and(|arg| matches!(arg.ty, Type::String | Type::Bytes | Type::Dyn));
+        let number = |index: usize| args.get(index).and_then(|arg| arg.number);
         let usual = if is_scalar(result) { Size::ONE } else { Size::UNKNOWN };
         let first = args.first().map_or(Size::ONE, |arg| arg.size);
         let second = args.get(1).map_or(Size::ONE, |arg| arg.size);
         match self {
             Self::One => (1, usual),
             Self::Affix => (read(size(1)), usual),
-            Self::Print => (1, Size::up_to(size(0).max(64))),
+            Self::Print => (1, Size::up_to(if long(0) { size(0) } else { 64 })),
+            Self::Same => (1, first),
             Self::Fixed(cost) => (cost, usual),
             Self::Text(times) => (read(size(0).saturating_mul(times)), usual),
             Self::Kept(times) => (read(size(0).saturating_mul(times)), Size::up_to(size(0))),
-            Self::Equal => (read(size(0).min(size(1))).max(1), usual),
+            Self::Equal => (read(size(0).min(size(1))), usual),
             Self::Order => (if long(0) { read(size(0).min(size(1))) } else { 1 }, usual),
             Self::Sum => {
                 let sum = Size { min: first.min.saturating_add(second.min), max: first.max.saturating_add(second.max) };
-                (if long(0) { read(sum.max) } else { 1 }, if is_scalar(result) { Size::ONE } else { sum })
+                (if long(0) && long(1) { read(sum.max) } else { 1 }, if is_scalar(result) { Size::ONE } else { sum })
             }
             Self::In => (if args.get(1).is_some_and(|arg| matches!(arg.ty, Type::Map(_) | Type::Object(_))) { 1 } else { size(1) }, usual),
             Self::Contains => (read(size(0)).saturating_mul(read(size(1))), usual),
@@ -161,15 +168,17 @@ impl Price {
                 };
                 (read(size(0).saturating_mul(2)), Size::up_to(longest))
             }
+            Self::Split => (read(size(0).saturating_mul(2)), Size::up_to(size(0).min(number(2).unwrap_or(u64::MAX)))),
             Self::Join => {
                 let items = match args.first().map(|arg| arg.ty) {
                     Some(Type::List(list)) => list.items.max,
-                    _ => u64::MAX,
+                    _ => 0,
                 };
                 let between = args.get(1).map_or(0, |arg| arg.size.max).saturating_mul(size(0).saturating_sub(1));
                 let length = size(0).saturating_mul(items).saturating_add(between);
                 (read(length), Size::up_to(length))
             }
+            Self::Traverse if long(0) => (read(size(0)), usual),
             Self::Traverse => {
                 let item = match args.first().map(|arg| arg.ty) {
                     Some(Type::List(list)) if matches!(list.items.ty, Type::String | Type::Bytes) => 1 + read(list.items.max),
@@ -177,12 +186,16 @@ impl Price {
                 };
                 (size(0).saturating_mul(item), usual)
             }
-            Self::Copy => (1 + size(0) / 10, Size::up_to(size(0))),
+            Self::Copy => {
+                // A slice is no longer than its ends say.
+                let length = number(2).map_or(size(0), |end| size(0).min(end.saturating_sub(number(1).unwrap_or(0))));
+                (1 + length / 10, Size::up_to(length))
+            }
             Self::Square => ((size(0).saturating_mul(size(0)) / 2).saturating_add(1), Size::up_to(size(0))),
-            Self::Range => (u64::MAX, Size::UNKNOWN),
+            Self::Range => number(0).map_or((u64::MAX, Size::UNKNOWN), |end| (end / 10 + 1, Size::up_to(end))),
             Self::Sets(times) => (size(0).saturating_mul(size(1)).saturating_mul(times), usual),
             Self::Network(more) => (2 * more + read(32 + 16 * more) + if long(1) { read(size(1)) } else { 0 }, usual),
-            Self::Validate => (regex(size(1), 128), usual),
+            Self::Validate => (read(size(1)).saturating_mul(32), usual),
             Self::Selector => (selector(size(1)), usual),
         }
     }
@@ -190,10 +203,10 @@ impl Price {
 
 /// Whether values of the type have no size of their own.
 pub fn is_scalar(ty: &Type) -> bool {
-    !matches!(
-        ty,
-        Type::String | Type::Bytes | Type::List(_) | Type::Map(_) | Type::Object(_) | Type::Dyn | Type::Optional(_) | Type::Param(_)
-    )
+    match ty {
+        Type::Optional(inner) => is_scalar(inner),
+        _ => !matches!(ty, Type::String | Type::Bytes | Type::List(_) | Type::Map(_) | Type::Object(_) | Type::Dyn | Type::Param(_)),
+    }
 }
 
 /// What it costs to read a value with all that is in it.

@@ -64,6 +64,10 @@ impl Env {
         Some((index, &self.variables[index].1))
     }
 
+    pub(crate) fn first(&self) -> Option<&Bounded> {
+        self.variables.first().map(|(_, value)| value)
+    }
+
     /// Whether there are variables below that name.
     pub(crate) fn has_below(&self, prefix: &str) -> bool {
         self.variables.iter().any(|(name, _)| name.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('.')))

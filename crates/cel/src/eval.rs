@@ -67,7 +67,7 @@ impl<'a> Run<'_, 'a> {
                     let inner = value.as_deref().and_then(|value| value.field(field));
                     Ok(Value::Bool(inner.is_some()))
                 }
-                _ => Err(Error::no_key(field)),
+                _ => Ok(Value::Bool(false)),
             },
             Node::Index { of, index, optional } => {
                 let value = self.eval(of)?;
@@ -108,7 +108,10 @@ impl<'a> Run<'_, 'a> {
                 &one
             }
             [a, b] => {
-                two = [self.eval(a)?, self.eval(b)?];
+                let first = self.eval(a)?;
+                // What would stand in for a missing value may fail when it is not needed.
+                let is_decided = matches!(first, Value::Optional(Some(_))) && matches!(choices[0].entry.name, "or" | "orValue");
+                two = [first, if is_decided { Value::Optional(None) } else { self.eval(b)? }];
                 &two
             }
             args => {

@@ -14,6 +14,8 @@ mod lexer;
 mod parser;
 pub mod pattern;
 mod program;
+pub mod schema_formats;
+mod trail;
 mod types;
 mod value;
 

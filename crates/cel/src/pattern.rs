@@ -6,9 +6,20 @@ use regex::{Regex, RegexBuilder};
 /// How much memory a compiled pattern may take: what others write must not fill the server.
 const SIZE_LIMIT: usize = 1 << 20;
 
+/// Those of schemas are an administrator's, and `\p{L}{0,256}` alone takes ten megabytes.
+const SCHEMA_SIZE_LIMIT: usize = 64 << 20;
+
 /// An error is one line that says what is wrong.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
-    let built = RegexBuilder::new(&translated(pattern)).size_limit(SIZE_LIMIT).build();
+    within(pattern, SIZE_LIMIT)
+}
+
+pub fn of_schema(pattern: &str) -> Result<Regex, String> {
+    within(pattern, SCHEMA_SIZE_LIMIT)
+}
+
+fn within(pattern: &str, limit: usize) -> Result<Regex, String> {
+    let built = RegexBuilder::new(&translated(pattern)).size_limit(limit).build();
     built.map_err(|error| {
         let cause = error.to_string();
         cause.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
@@ -41,11 +52,19 @@ fn translated(pattern: &str) -> String {
                 out.push_str(&regex::escape(quoted));
                 rest = after;
             }
+            // A backslash with one digit but 0 would refer to a group.
+            ('\\', Some(digit @ '0'..='7')) if digit == '0' || behind[1..].starts_with(|c: char| c.is_digit(8)) => {
+                let length = behind.chars().take(3).take_while(|c| c.is_digit(8)).count();
+                out.push_str(&format!("\\x{{{:x}}}", u32::from_str_radix(&behind[..length], 8).unwrap_or_default()));
+                rest = &behind[length..];
+            }
             ('\\', Some(letter)) => {
                 match (class(letter), class(letter.to_ascii_lowercase())) {
                     (Some(known), _) if is_in_class => out.push_str(known),
                     (Some(known), _) => out.extend(["[", known, "]"]),
                     (None, Some(known)) => out.extend(["[^", known, "]"]),
+                    (None, None) if matches!(letter, '<' | '>') => out.push(letter),
+                    (None, None) if letter == 'b' && !is_in_class => out.push_str(r"(?-u:\b)"),
                     (None, None) => out.extend([first, letter]),
                 }
                 rest = &behind[letter.len_utf8()..];
@@ -53,6 +72,14 @@ fn translated(pattern: &str) -> String {
                 if let ('p' | 'P' | 'x', Some(end)) = (letter, rest.find('}').filter(|_| rest.starts_with('{'))) {
                     out.push_str(&rest[..=end]);
                     rest = &rest[end + 1..];
+                }
+                // No range begins with a class: `[\w-.]`.
+                if is_in_class
+                    && "dDsSwWpP".contains(letter)
+                    && let Some(after) = rest.strip_prefix('-')
+                {
+                    out.push_str(r"\-");
+                    rest = after;
                 }
             }
             ('[', _) if !is_in_class => {
@@ -82,6 +109,11 @@ fn translated(pattern: &str) -> String {
                 let is_first = class_begin == Some(out.len());
                 out.push_str(if is_first { r"\--" } else { r"-\-" });
                 rest = &behind[1..];
+            }
+            // Nothing asks for groups by their names, and Go allows one twice.
+            ('(', Some('?')) if !is_in_class && behind.starts_with("?P<") => {
+                out.push('(');
+                rest = behind.split_once('>').map_or(behind, |(_, after)| after);
             }
             ('{', _) if !is_in_class && !is_repetition(behind) => out.push_str(r"\{"),
             _ => out.push(first),
@@ -120,6 +152,13 @@ mod tests {
             (r"^{a}$", "{a}", "a"),
             (r"^a{2,3}$", "aa", "a"),
             (r"^(?:[-A-Za-z0-9/._~!$&'()*+,;=:@]|[%][0-9a-fA-F]{2})+$", "/a%2F", "/a%2"),
+            (r"^[\w-.]+$", "a-.", "+"),
+            (r"^[\s-_]+$", " -_", "A"),
+            (r"^[\p{L}-_]+$", "a-_", "1"),
+            (r"^\<[\<\>]\>$", "<<>", "a"),
+            (r"^[\000-\037]\101$", "\nA", " A"),
+            (r"\bl", "\u{e9}l", "el"),
+            (r"(?P<a>x)(?P<a>y)", "xy", "x"),
             (r"^\p{L}+$", "\u{e9}", "1"),
             (r"^[\p{Lu}\x{31}]+$", "A1", "a"),
         ] {

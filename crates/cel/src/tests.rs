@@ -100,8 +100,8 @@ fn strings_and_times() {
             "self.word.replace(' ', 'x', 1) == 'Rookxtakes 👑' && self.word.split(' ', 2) == ['Rook', 'takes 👑']",
             "self.word.substring(4, 10).trim() == 'takes' && self.word.upperAscii() == 'ROOK TAKES 👑' && self.word.substring(11) == '👑'",
             "'%d %s %f %s %s'.format([1, 'abc', 1.0, duration('1m'), timestamp('2000-01-01T00:00:00.000Z')]) == '1 abc 1.000000 60s 2000-01-01T00:00:00Z'",
-            "'%e'.format([3.14]) == '3.140000 × 10⁰⁰' && '%o %x %b'.format([8, 255, 5]) == '10 ff 101'",
-            r#""%s %.2f %%".format([["a", 1.5, null], 2.345]) == '["a", 1.5, null] 2.35 %'"#,
+            "'%e'.format([3.14]) == '3.140000×10⁰⁰' && '%o %x %b'.format([8, 255, 5]) == '10 ff 101'",
+            r#""%s %.2f %%".format([["a", 1.5, null], 2.345]) == '["a", 1.500000, null] 2.35 %'"#,
             r#"strings.quote('a "b"') == '"a \\"b\\""'"#,
             "duration('1h2m3s4ms').getHours() == 1 && string(duration('1h2m3s4ms')) == '3723.004s' && duration('-1.5h') < duration('0')",
             "timestamp('2011-08-18T00:00:00.000+01:00') + duration('19h3m37s10ms') == timestamp('2011-08-18T19:03:37.010+01:00')",
@@ -110,6 +110,26 @@ fn strings_and_times() {
             "string(1.5) == '1.5' && string(1e9) == '1e+09' && int('5') == 5 && double('1.5') == 1.5 && 7 / 2 == 3 && -7 % 3 == -1",
             "1 < 1.5 && 2u > 1 && dyn(1.0) == 1 && dyn(1u) == 1 && 9007199254740993 != dyn(9007199254740992.0)",
             "1 / 0 == 1 || true",
+        ],
+    );
+}
+
+#[test]
+fn values_are_those_that_upstream_gave() {
+    all_true(
+        json!({"n": 5, "yes": true, "none": null, "l": ["b", "a"]}),
+        &[
+            "string(self.n) == '5' && string(self.yes) == 'true'",
+            "!has(self.none.a) && !has(self.n.a)",
+            "self.?n.orValue(self.missing) == 5 && self.?n.or(optional.of(self.missing)).value() == 5 && self.?n != null",
+            "self.l.first().value() == 'b' && self.l.last().orValue('') == 'a' && ![].last().hasValue()",
+            "[optional.of(1), optional.none()].unwrapOpt() == [1] && optional.unwrap([self.?n, self.?missing]) == [5]",
+            "sign(quantity('-1')) == -1 && [1.0].filter(x, false).sum() + 1.5 == 1.5",
+            "'tacocat'.indexOf('a', 30) == -1 && 'tacocat'.lastIndexOf('a', 7) == -1 && 'ta©o©αT'.lastIndexOf('©', 3) == 2",
+            "isURL('mailto:a@b') && url('localhost:8080/x').getScheme() == 'localhost' && url('https://a/c#f').getEscapedPath() == '/c'",
+            "!isURL('https://a#@b/') && !isURL('https://a#f') && !isURL('https://a:b:c/') && !isURL('http://[::1')",
+            "timestamp('9999-12-31T23:59:59Z') > timestamp('3000-01-01T00:00:00Z')",
+            r#"'%.2f %s'.format([1234567.891, {'a': 1}]) == '1,234,567.89 {"a":1}'"#,
         ],
     );
 }
@@ -135,6 +155,8 @@ fn errors_in_upstreams_words() {
         ("self.missing", "no such key: missing"),
         ("self.list[3]", "index out of bounds: 3"),
         ("self.text + self.a", "no such overload"),
+        ("size(self.a)", "no such overload"),
+        ("self.text > 1.5", "no such overload"),
         ("self.a / 0", "division by zero"),
         ("9223372036854775807 + self.a", "integer overflow"),
         ("optional.none().value()", "optional.none() dereference"),

@@ -67,6 +67,8 @@ pub struct ObjectType {
     pub name: String,
     /// By the name that expressions use.
     pub fields: BTreeMap<String, Field>,
+    /// Whether a field that is null counts as missing.
+    hides_null: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -77,6 +79,10 @@ pub struct Field {
 }
 
 impl ObjectType {
+    pub(crate) fn shows(&self, value: &serde_json::Value) -> bool {
+        !(self.hides_null && value.is_null())
+    }
+
     /// A reserved word means nothing else after a dot, so it may stand there unescaped too.
     pub(crate) fn field(&self, name: &str) -> Option<&Field> {
         match self.fields.get(name) {
@@ -109,7 +115,12 @@ impl Type {
     }
 
     pub fn object(name: impl Into<String>, fields: impl IntoIterator<Item = (String, Field)>) -> Self {
-        Self::Object(Arc::new(ObjectType { name: name.into(), fields: fields.into_iter().collect() }))
+        Self::Object(Arc::new(ObjectType { name: name.into(), fields: fields.into_iter().collect(), hides_null: false }))
+    }
+
+    /// An object as the rules of a schema see it: a field that is null is not there.
+    pub fn of_schema(fields: impl IntoIterator<Item = (String, Field)>) -> Self {
+        Self::Object(Arc::new(ObjectType { name: "object".into(), fields: fields.into_iter().collect(), hides_null: true }))
     }
 
     pub fn optional(of: Self) -> Self {
@@ -136,7 +147,7 @@ impl Type {
             (Self::Object(a), Self::Object(b)) => a.name == b.name,
             // What may be missing may be compared with null.
             (Self::Null, other) | (other, Self::Null) => {
-                matches!(other, Self::Null | Self::Object(_) | Self::Opaque(_) | Self::Duration | Self::Timestamp)
+                matches!(other, Self::Null | Self::Object(_) | Self::Opaque(_) | Self::Optional(_) | Self::Duration | Self::Timestamp)
             }
             (Self::Opaque(a), Self::Opaque(b)) => a == b,
             (a, b) => std::mem::discriminant(a) == std::mem::discriminant(b),

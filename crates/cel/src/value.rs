@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use serde_json::Value as Json;
 
+use crate::schema_formats;
 use crate::types::{Identity, ListType, Type};
 
 #[derive(Clone, Debug)]
@@ -186,8 +187,7 @@ impl<'a> Map<'a> {
             Self::Json(fields, ty) => match ty {
                 Type::Object(object) => {
                     let field = object.field(name)?;
-                    // Null is the absence of a field that cannot be null.
-                    fields.get(&field.json).map(|value| Value::of(value, &field.value.ty))
+                    fields.get(&field.json).filter(|value| object.shows(value)).map(|value| Value::of(value, &field.value.ty))
                 }
                 Type::Map(map) => fields.get(name).map(|value| Value::of(value, &map.value.ty)),
                 _ => fields.get(name).map(|value| Value::of(value, &DYN)),
@@ -202,6 +202,20 @@ impl<'a> Map<'a> {
             (Self::Made(entries), key) => entries.get(&key.key()?).cloned(),
             _ => None,
         }
+    }
+
+    fn is_equal(&self, other: &Self) -> bool {
+        if self.len() != other.len() {
+            return false;
+        }
+        let (Self::Json(own, Type::Object(object)), Self::Json(others, _)) = (self, other) else {
+            return self.entries().iter().all(|(key, value)| other.get(key).is_some_and(|other| value.is_equal(&other)));
+        };
+        // Fields that expressions cannot name count too: those that a schema preserves, for one.
+        own.iter().all(|(name, value)| {
+            let ty = || object.fields.values().find(|field| field.json == *name).map_or(&DYN, |field| &field.value.ty);
+            others.get(name).is_some_and(|other| value == other || Value::of(value, ty()).is_equal(&Value::of(other, ty())))
+        })
     }
 
     /// Keys with their values.
@@ -246,9 +260,7 @@ impl<'a> Value<'a> {
                 None => Self::Double(number.as_f64().unwrap_or_default()),
             },
             (Json::String(text), Type::Timestamp) => timestamp(text).map_or_else(|| Self::text(text), Self::Timestamp),
-            (Json::String(text), Type::Duration) => {
-                crate::functions::times::parse_duration(text).map_or_else(|| Self::text(text), Self::Duration)
-            }
+            (Json::String(text), Type::Duration) => schema_formats::duration(text).map_or_else(|| Self::text(text), Self::Duration),
             (Json::String(text), Type::Bytes) => {
                 let bytes = base64::engine::general_purpose::STANDARD.decode(text);
                 bytes.map_or_else(|_| Self::text(text), |bytes| Self::Bytes(bytes.into()))
@@ -362,9 +374,7 @@ impl<'a> Value<'a> {
             (Self::Duration(a), Self::Duration(b)) => a == b,
             (Self::Timestamp(a), Self::Timestamp(b)) => a == b,
             (Self::List(a), Self::List(b)) => a.is_equal(b),
-            (Self::Map(a), Self::Map(b)) => {
-                a.len() == b.len() && a.entries().iter().all(|(key, value)| b.get(key).is_some_and(|other| value.is_equal(&other)))
-            }
+            (Self::Map(a), Self::Map(b)) => a.is_equal(b),
             (Self::Optional(a), Self::Optional(b)) => match (a, b) {
                 (Some(a), Some(b)) => a.is_equal(b),
                 (a, b) => a.is_none() && b.is_none(),
@@ -445,6 +455,10 @@ fn compare_exactly(double: f64, whole: i128) -> Option<Ordering> {
 pub(crate) fn timestamp(text: &str) -> Option<jiff::Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);
+    }
+    // The last day, which people write for "never", lies behind the library's last moment.
+    if text.starts_with("9999-12-3") && (schema_formats::is_date(text) || schema_formats::is_date_time(text)) {
+        return Some(jiff::Timestamp::MAX);
     }
     let date: jiff::civil::Date = text.parse().ok().filter(|_| text.len() == 10)?;
     Some(date.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp())

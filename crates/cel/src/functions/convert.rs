@@ -11,7 +11,7 @@ pub const ALL: &[Entry] = &[
     entry("uint", &["(uint) uint", "(int) uint", "(double) uint", "(string) uint"], uint, Price::One),
     entry("double", &["(double) double", "(int) double", "(uint) double", "(string) double"], double, Price::One),
     entry("bool", &["(bool) bool", "(string) bool"], boolean, Price::One),
-    entry("bytes", &["(bytes) bytes", "(string) bytes"], bytes, Price::Text(1)),
+    entry("bytes", &["(bytes) bytes", "(string) bytes"], bytes, Price::Kept(1)),
     entry(
         "string",
         &[
@@ -28,7 +28,7 @@ pub const ALL: &[Entry] = &[
         string,
         Price::Print,
     ),
-    entry("string", &["(bytes) string"], string, Price::Text(1)),
+    entry("string", &["(bytes) string"], string, Price::Kept(1)),
     entry("duration", &["(duration) duration", "(string) duration"], duration, Price::One),
     entry("timestamp", &["(timestamp) timestamp", "(string) timestamp", "(int) timestamp"], time, Price::One),
 ];

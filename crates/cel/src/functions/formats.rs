@@ -10,7 +10,8 @@ use super::urls::Url;
 use super::{Entry, entry, text};
 use crate::cost::Price;
 use crate::error::Error;
-use crate::value::{Opaque, Value, timestamp};
+use crate::schema_formats::{is_date, is_date_time};
+use crate::value::{Opaque, Value};
 
 /// The name in functions, the longest pattern behind it (for its price), and the check.
 pub struct Format {
@@ -31,8 +32,8 @@ static FORMATS: &[Format] = &[
     Format { name: "uri", pattern_size: 1000, check: |text| Url::parse(text).err().into_iter().collect() },
     Format { name: "uuid", pattern_size: 90, check: |text| unless(is_uuid(text), "does not match the UUID format") },
     Format { name: "byte", pattern_size: 90, check: |text| unless(is_base64(text), "invalid base64") },
-    Format { name: "date", pattern_size: 120, check: |text| unless(text.len() == 10 && timestamp(text).is_some(), "invalid date") },
-    Format { name: "datetime", pattern_size: 120, check: |text| unless(text.len() > 10 && timestamp(text).is_some(), "invalid datetime") },
+    Format { name: "date", pattern_size: 120, check: |text| unless(is_date(text), "invalid date") },
+    Format { name: "datetime", pattern_size: 120, check: |text| unless(is_date_time(text), "invalid datetime") },
 ];
 
 pub const ALL: &[Entry] = &[

@@ -9,7 +9,10 @@ use crate::value::{List, Value};
 
 pub const ALL: &[Entry] = &[
     entry("isSorted", &["list<A>.() bool"], is_sorted, Price::Traverse),
-    entry("sum", &["list<int>.() int", "list<uint>.() uint", "list<double>.() double", "list<duration>.() duration"], sum, Price::Traverse),
+    entry("sum", &["list<int>.() int"], |args| sum(args, Value::Int(0)), Price::Traverse),
+    entry("sum", &["list<uint>.() uint"], |args| sum(args, Value::Uint(0)), Price::Traverse),
+    entry("sum", &["list<double>.() double"], |args| sum(args, Value::Double(0.0)), Price::Traverse),
+    entry("sum", &["list<duration>.() duration"], |args| sum(args, Value::Duration(0)), Price::Traverse),
     entry("min", &["list<A>.() A"], |args| extreme(args, "min", Ordering::Less), Price::Traverse),
     entry("max", &["list<A>.() A"], |args| extreme(args, "max", Ordering::Greater), Price::Traverse),
     entry("indexOf", &["list<A>.(A) int"], index_of, Price::Traverse),
@@ -25,7 +28,7 @@ pub const ALL: &[Entry] = &[
     entry("sets.intersects", &["(list<A>, list<A>) bool"], |args| sets(args, intersects), Price::Sets(1)),
 ];
 
-fn list<'v, 'a>(args: &'v [Value<'a>]) -> Result<&'v List<'a>, Error> {
+pub fn list<'v, 'a>(args: &'v [Value<'a>]) -> Result<&'v List<'a>, Error> {
     match &args[0] {
         Value::List(list) => Ok(list),
         _ => Err(Error::no_overload()),
@@ -46,7 +49,7 @@ fn is_sorted<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
     Ok(Value::Bool(true))
 }
 
-fn sum<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
+fn sum<'a>(args: &[Value<'a>], zero: Value<'a>) -> Result<Value<'a>, Error> {
     let overflow = || Error::failed("integer overflow");
     let mut total: Option<Value<'a>> = None;
     for item in list(args)?.iter() {
@@ -59,7 +62,7 @@ fn sum<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
             _ => return Err(Error::no_overload()),
         });
     }
-    Ok(total.unwrap_or(Value::Int(0)))
+    Ok(total.unwrap_or(zero))
 }
 
 fn extreme<'a>(args: &[Value<'a>], name: &str, wanted: Ordering) -> Result<Value<'a>, Error> {

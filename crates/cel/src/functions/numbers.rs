@@ -17,7 +17,12 @@ const AMOUNT_AND_NUMBER: &[&str] =
 pub const ALL: &[Entry] = &[
     entry("quantity", &["(string) kubernetes.Quantity"], |args| quantity(text(args, 0)?).map(wrap), Price::Text(1)),
     entry("isQuantity", &["(string) bool"], |args| Ok(Value::Bool(parse(text(args, 0)?).is_ok())), Price::Text(1)),
-    entry("sign", &["kubernetes.Quantity.() int"], |args| Ok(Value::Int(amount(args, 0)?.sign().into())), Price::One),
+    entry(
+        "sign",
+        &["(kubernetes.Quantity) int", "kubernetes.Quantity.() int"],
+        |args| Ok(Value::Int(amount(args, 0)?.sign().into())),
+        Price::One,
+    ),
     entry("isInteger", &["kubernetes.Quantity.() bool"], |args| Ok(Value::Bool(amount(args, 0)?.is_integer())), Price::One),
     entry("asInteger", &["kubernetes.Quantity.() int"], as_integer, Price::One),
     entry("asApproximateFloat", &["kubernetes.Quantity.() double"], |args| Ok(Value::Double(amount(args, 0)?.as_f64())), Price::One),

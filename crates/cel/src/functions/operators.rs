@@ -78,18 +78,28 @@ pub const ALL: &[Entry] = &[
             "list<A>.() int",
             "map<A, B>.() int",
         ],
-        |args| Ok(Value::Int(i64::try_from(args[0].size()).unwrap_or(i64::MAX))),
+        size,
         Price::One,
     ),
     entry("type", &["(A) type"], |args| Ok(Value::Type(Text::Borrowed(args[0].type_name()))), Price::One),
-    entry("dyn", &["(A) dyn"], |args| Ok(args[0].clone()), Price::One),
+    entry("dyn", &["(A) dyn"], |args| Ok(args[0].clone()), Price::Same),
 ];
+
+fn size<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
+    match &args[0] {
+        value @ (Value::String(_) | Value::Bytes(_) | Value::List(_) | Value::Map(_)) => {
+            Ok(Value::Int(i64::try_from(value.size()).unwrap_or(i64::MAX)))
+        }
+        _ => Err(Error::no_overload()),
+    }
+}
 
 fn order<'a>(args: &[Value<'a>], is: fn(Ordering) -> bool) -> Result<Value<'a>, Error> {
     match args[0].compare(&args[1]) {
         Some(ordering) => Ok(Value::Bool(is(ordering))),
-        // Nothing is smaller or larger than what is no number.
-        None if matches!((&args[0], &args[1]), (Value::Double(_), _) | (_, Value::Double(_))) => Ok(Value::Bool(false)),
+        None if args.iter().any(|arg| matches!(arg, Value::Double(number) if number.is_nan())) => {
+            Err(Error::failed("NaN values cannot be ordered"))
+        }
         None => Err(Error::no_overload()),
     }
 }

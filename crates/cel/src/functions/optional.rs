@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::lists::list;
 use super::{Entry, entry};
 use crate::cost::Price;
 use crate::error::Error;
@@ -15,6 +16,10 @@ pub const ALL: &[Entry] = &[
     entry("value", &["optional<A>.() A"], value, Price::One),
     entry("or", &["optional<A>.(optional<A>) optional<A>"], or, Price::One),
     entry("orValue", &["optional<A>.(A) A"], or_value, Price::One),
+    entry("first", &["list<A>.() optional<A>"], |args| Ok(Value::Optional(list(args)?.get(0).map(Arc::new))), Price::One),
+    entry("last", &["list<A>.() optional<A>"], last, Price::One),
+    entry("unwrapOpt", &["list<optional<A>>.() list<A>"], unwrap, Price::Same),
+    entry("optional.unwrap", &["(list<optional<A>>) list<A>"], unwrap, Price::Same),
 ];
 
 fn optional<'v, 'a>(value: &'v Value<'a>) -> Result<&'v Option<Arc<Value<'a>>>, Error> {
@@ -45,4 +50,18 @@ fn or<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
 
 fn or_value<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
     Ok(optional(&args[0])?.as_deref().unwrap_or(&args[1]).clone())
+}
+
+fn last<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
+    let list = list(args)?;
+    Ok(Value::Optional(list.get(list.len().saturating_sub(1)).map(Arc::new)))
+}
+
+/// The values that are there.
+fn unwrap<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
+    let mut found = Vec::new();
+    for item in list(args)?.iter() {
+        found.extend(optional(&item)?.as_deref().cloned());
+    }
+    Ok(Value::list(found))
 }

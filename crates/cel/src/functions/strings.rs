@@ -1,5 +1,7 @@
 //! Functions of strings: the standard's and those of the strings extension. Places are counted in characters.
 
+use std::ops::ControlFlow;
+
 use super::convert::print;
 use super::{Entry, entry, int, place, text};
 use crate::cost::Price;
@@ -18,7 +20,7 @@ pub const ALL: &[Entry] = &[
     entry("trim", &["string.() string"], |args| Ok(Value::made(text(args, 0)?.trim())), Price::Kept(1)),
     entry("substring", &["string.(int) string", "string.(int, int) string"], substring, Price::Kept(1)),
     entry("replace", &["string.(string, string) string", "string.(string, string, int) string"], replace, Price::Replace),
-    entry("split", &["string.(string) list<string>", "string.(string, int) list<string>"], split, Price::Kept(2)),
+    entry("split", &["string.(string) list<string>", "string.(string, int) list<string>"], split, Price::Split),
     entry("join", &["list<string>.() string", "list<string>.(string) string"], join, Price::Join),
     entry("strings.quote", &["(string) string"], quote, Price::Kept(1)),
     entry("format", &["string.(list<dyn>) string"], format, Price::Text(1)),
@@ -50,19 +52,34 @@ fn characters(text: &str) -> Value<'static> {
     Value::Int(i64::try_from(text.chars().count()).unwrap_or(i64::MAX))
 }
 
+/// The byte at which a search starts, or what it gives without one.
+fn search_from(args: &[Value<'_>], usual: usize) -> Result<ControlFlow<i64, usize>, Error> {
+    if args.len() < 3 {
+        return Ok(ControlFlow::Continue(usual));
+    }
+    let (within, index) = (text(args, 0)?, int(args, 2)?);
+    if text(args, 1)?.is_empty() {
+        return Ok(ControlFlow::Break(index));
+    }
+    Ok(within.char_indices().nth(place(index)?).map_or(ControlFlow::Break(-1), |(at, _)| ControlFlow::Continue(at)))
+}
+
 fn index_of<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
     let (text, wanted) = (text(args, 0)?, text(args, 1)?);
-    let from = if args.len() > 2 { byte_of(text, int(args, 2)?)? } else { 0 };
-    Ok(text[from..].find(wanted).map_or(Value::Int(-1), |at| characters(&text[..from + at])))
+    Ok(match search_from(args, 0)? {
+        ControlFlow::Break(index) => Value::Int(index),
+        ControlFlow::Continue(from) => text[from..].find(wanted).map_or(Value::Int(-1), |at| characters(&text[..from + at])),
+    })
 }
 
 fn last_index_of<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
     let (text, wanted) = (text(args, 0)?, text(args, 1)?);
-    let last = if args.len() > 2 { byte_of(text, int(args, 2)?)? } else { text.len() };
-    let end = (last + wanted.len()).min(text.len());
-    // A place may lie inside of a character when the wanted text is shorter than it.
-    let end = (end..=text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len());
-    Ok(text[..end].rfind(wanted).map_or(Value::Int(-1), |at| characters(&text[..at])))
+    Ok(match search_from(args, text.len())? {
+        ControlFlow::Break(index) => Value::Int(index),
+        ControlFlow::Continue(last) => {
+            text[..text.floor_char_boundary(last + wanted.len())].rfind(wanted).map_or(Value::Int(-1), |at| characters(&text[..at]))
+        }
+    })
 }
 
 fn substring<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
@@ -189,11 +206,9 @@ fn clause_of(clause: char, precision: Option<usize>, value: &Value<'_>) -> Resul
         })?,
         ('d', Value::Int(number)) => number.to_string(),
         ('d', Value::Uint(number)) => number.to_string(),
-        ('f', number) => format!(
-            "{:.*}",
-            precision.unwrap_or(6),
-            decimal(number).ok_or_else(|| wrong("fixed-point clause can only be used on doubles"))?
-        ),
+        ('f', number) => {
+            fixed(decimal(number).ok_or_else(|| wrong("fixed-point clause can only be used on doubles"))?, precision.unwrap_or(6))
+        }
         ('e', number) => {
             scientific(decimal(number).ok_or_else(|| wrong("scientific clause can only be used on doubles"))?, precision.unwrap_or(6))
         }
@@ -222,14 +237,25 @@ fn decimal(value: &Value<'_>) -> Option<f64> {
     }
 }
 
-/// `3.140000 × 10⁰⁰`: the version of the library that Kubernetes has prints it so.
+/// With commas between thousands.
+fn fixed(number: f64, precision: usize) -> String {
+    let mut text = format!("{number:.precision$}");
+    let mut at = text.find('.').unwrap_or(text.len());
+    while at > 3 + usize::from(text.starts_with('-')) {
+        at -= 3;
+        text.insert(at, ',');
+    }
+    text
+}
+
+/// `3.140000×10⁰⁰`: the version of the library that Kubernetes has prints it so.
 fn scientific(number: f64, precision: usize) -> String {
     let text = format!("{number:.precision$e}");
     let Some((digits, exponent)) = text.split_once('e') else { return text };
     let exponent: i32 = exponent.parse().unwrap_or_default();
     let raised = |c: char| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(c.to_digit(10).unwrap_or_default() as usize).unwrap_or(c);
     let power: String = format!("{:02}", exponent.abs()).chars().map(raised).collect();
-    format!("{digits} × 10{}{power}", if exponent < 0 { "⁻" } else { "" })
+    format!("{digits}×10{}{power}", if exponent < 0 { "⁻" } else { "" })
 }
 
 /// What `%s` gives; strings in lists and maps have quotes.
@@ -240,6 +266,7 @@ fn shown(value: &Value<'_>, nested: bool) -> Option<String> {
             let kind = if matches!(value, Value::Duration(_)) { "duration" } else { "timestamp" };
             format!("{kind}({:?})", print(value)?)
         }
+        Value::Double(number) if nested => format!("{number:.6}"),
         Value::Null => "null".into(),
         Value::Type(name) => name.as_str().to_owned(),
         Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -248,7 +275,7 @@ fn shown(value: &Value<'_>, nested: bool) -> Option<String> {
             format!("[{}]", items?.join(", "))
         }
         Value::Map(map) => {
-            let entry = |(key, value): (Value<'_>, Value<'_>)| Some(format!("{}: {}", shown(&key, true)?, shown(&value, true)?));
+            let entry = |(key, value): (Value<'_>, Value<'_>)| Some(format!("{}:{}", shown(&key, true)?, shown(&value, true)?));
             let mut entries: Vec<String> = map.entries().into_iter().map(entry).collect::<Option<_>>()?;
             entries.sort();
             format!("{{{}}}", entries.join(", "))

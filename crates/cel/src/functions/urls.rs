@@ -9,7 +9,7 @@ use crate::value::{Key, Opaque, Text, Value};
 
 pub const ALL: &[Entry] = &[
     entry("url", &["(string) kubernetes.URL"], |args| Url::parse(text(args, 0)?).map(wrap).map_err(Error::failed), Price::Kept(1)),
-    entry("isURL", &["(string) bool"], |args| Ok(Value::Bool(Url::parse(text(args, 0)?).is_ok())), Price::Text(1)),
+    entry("isURL", &["(string) bool"], |args| Ok(Value::Bool(Url::parse(text(args, 0)?).is_ok())), Price::One),
     entry("getScheme", &["kubernetes.URL.() string"], |args| Ok(Value::made(of(args)?.scheme.as_str())), Price::One),
     entry("getHost", &["kubernetes.URL.() string"], |args| Ok(Value::made(of(args)?.host.as_str())), Price::One),
     entry("getHostname", &["kubernetes.URL.() string"], |args| Ok(Value::made(of(args)?.split_host().0)), Price::One),
@@ -63,7 +63,7 @@ impl Url {
             scheme.starts_with(|c: char| c.is_ascii_alphabetic()) && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
         };
         let (scheme, rest) = match text.split_once(':') {
-            _ if text.starts_with('/') => ("", text),
+            _ if text.starts_with('/') || text == "*" => ("", text),
             Some((scheme, rest)) if is_scheme(scheme) => (scheme, rest),
             Some(("", _)) => return fail("missing protocol scheme"),
             _ => return fail("invalid URI for request"),
@@ -71,20 +71,35 @@ impl Url {
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (host, path) = match rest.strip_prefix("//").filter(|_| !scheme.is_empty()) {
             Some(behind) => behind.split_at(behind.find('/').unwrap_or(behind.len())),
-            None if rest.starts_with('/') => ("", rest),
-            None => return fail("invalid URI for request"),
+            None if rest.starts_with('/') || scheme.is_empty() => ("", rest),
+            // `mailto:a@b` has neither.
+            None => ("", ""),
         };
-        let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
-        if host.chars().any(|c| c == ' ' || "<>\"{}|\\^`".contains(c)) {
+        let (user, host) = host.rsplit_once('@').unwrap_or(("", host));
+        // Or `https://a#@b` would be the host `b` to a rule, and `a` to a client.
+        if !user.chars().all(|c| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c)) {
+            return fail("net/url: invalid userinfo");
+        }
+        if host.contains([' ', '#', '{', '}', '|', '\\', '^', '`']) {
             return fail("invalid character in host name");
         }
-        let port = host.rsplit_once(':').filter(|(name, _)| !name.contains(':') || name.ends_with(']')).map_or("", |(_, port)| port);
+        let behind_address = match host.strip_prefix('[').map(|address| address.rsplit_once(']')) {
+            Some(None) => return fail("missing ']' in host"),
+            Some(Some((_, behind))) => behind,
+            None => host,
+        };
+        let port = behind_address.rsplit_once(':').map_or("", |(_, port)| port);
         if !port.chars().all(|c| c.is_ascii_digit()) {
             return fail(&format!("invalid port {:?} after host", format!(":{port}")));
         }
         if let Some(escape) = bad_escape(path) {
             return fail(&format!("invalid URL escape {escape:?}"));
         }
+        // The fragment is part of neither.
+        let (path, query) = match path.split_once('#') {
+            Some((path, _)) => (path, ""),
+            None => (path, query.split_once('#').map_or(query, |(query, _)| query)),
+        };
         Ok(Self { text: text.into(), scheme: scheme.to_lowercase(), host: host.into(), path: escaped(path), query: query.into() })
     }
 

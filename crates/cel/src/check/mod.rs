@@ -1,15 +1,18 @@
 //! Finds the type of every part of an expression, what it can cost, and the program that runs it. Errors are upstream's.
 
+mod macros;
+
 use std::sync::Arc;
 
-use crate::ast::{Expr, Fold, FoldKind, Item, Kind};
+use crate::ast::{Expr, Item, Kind};
 use crate::cost::{self, Argument, Size};
 use crate::env::Env;
 use crate::error::Fault;
 use crate::eval::Run;
 use crate::functions::{self, Overload, regexes};
 use crate::parser::dotted;
-use crate::program::{FoldNode, Node};
+use crate::program::Node;
+use crate::trail::{Step, Trail};
 use crate::types::{Bounded, OPAQUE, Type};
 use crate::value::{Text, Value};
 
@@ -20,12 +23,13 @@ pub struct Typed {
     pub size: Size,
     /// The most that it can cost.
     pub cost: u64,
+    trail: Trail,
 }
 
 pub struct Checker<'e> {
     pub env: &'e Env,
     /// Variables of macros, innermost last.
-    pub locals: Vec<(String, Bounded)>,
+    pub locals: Vec<(String, Bounded, Trail)>,
     /// Whether literals may hold several types: what `format` prints does.
     pub mixed: bool,
     pub faults: Vec<Fault>,
@@ -35,23 +39,37 @@ pub struct Checker<'e> {
 const FOLDING_LIMIT: u64 = 1000;
 
 impl Typed {
+    fn new(node: Node, ty: Type, size: Size, cost: u64) -> Self {
+        Self { node, ty, size, cost, trail: Trail::Start }
+    }
+
+    /// No larger than upstream counts it.
+    fn at(mut self, trail: Trail) -> Self {
+        self.size.max = self.size.max.min(trail.max());
+        Self { trail, ..self }
+    }
+
     fn unknown() -> Self {
-        Self { node: Node::Constant(Value::Null, 0), ty: Type::Dyn, size: Size::UNKNOWN, cost: 0 }
+        Self::new(Node::Constant(Value::Null, 0), Type::Dyn, Size::UNKNOWN, 0)
     }
 
     fn constant(value: Value<'static>, ty: Type) -> Self {
         let size = Size::exactly(value.size());
-        Self { node: Node::Constant(value, 0), ty, size, cost: 0 }
+        Self::new(Node::Constant(value, 0), ty, size, 0)
     }
 
     fn argument(&self) -> Argument<'_> {
-        Argument { ty: &self.ty, size: self.size }
+        let number = match self.node.constant() {
+            Some(Value::Int(number)) => u64::try_from(*number).ok(),
+            _ => None,
+        };
+        Argument { ty: &self.ty, size: self.size, number }
     }
 
     /// Declared with a largest size, if it has any.
     fn declared(node: Node, value: &Bounded, cost: u64) -> Self {
         let size = if cost::is_scalar(&value.ty) { Size::ONE } else { Size::up_to(value.max) };
-        Self { node, ty: value.ty.clone(), size, cost }
+        Self::new(node, value.ty.clone(), size, cost)
     }
 }
 
@@ -91,8 +109,9 @@ impl Checker<'_> {
     }
 
     fn name(&mut self, at: usize, name: &str) -> Typed {
-        if let Some(index) = self.locals.iter().rposition(|(own, _)| own == name) {
-            return Typed::declared(Node::Local(index), &self.locals[index].1, 1);
+        if let Some(index) = self.locals.iter().rposition(|(own, ..)| own == name) {
+            let (_, value, trail) = &self.locals[index];
+            return Typed::declared(Node::Local(index), value, 1).at(trail.clone());
         }
         match self.known(name) {
             Some(found) => found,
@@ -103,7 +122,7 @@ impl Checker<'_> {
     /// A declared variable or the name of a type, both perhaps with dots.
     fn known(&self, name: &str) -> Option<Typed> {
         if let Some((index, declared)) = self.env.find(name) {
-            return Some(Typed::declared(Node::Variable(index), declared, 1));
+            return Some(Typed::declared(Node::Variable(index), declared, 1).at(self.step(&Trail::Start, Step::Inner)));
         }
         let simple = ["bool", "int", "uint", "double", "string", "bytes", "list", "map", "null_type", "type", "optional_type"];
         let times = ["google.protobuf.Duration", "google.protobuf.Timestamp"];
@@ -111,9 +130,13 @@ impl Checker<'_> {
         Some(Typed::constant(Value::Type(Text::Borrowed(found)), Type::Type))
     }
 
+    fn step(&self, from: &Trail, step: Step<'_>) -> Trail {
+        from.then(step, self.env.first())
+    }
+
     fn is_local(&self, name: &str) -> bool {
         let first = name.split('.').next().unwrap_or(name);
-        self.locals.iter().any(|(own, _)| own == first)
+        self.locals.iter().any(|(own, ..)| own == first)
     }
 
     fn select(&mut self, whole: &Expr, of: &Expr, field: &str, optional: bool) -> Typed {
@@ -132,9 +155,10 @@ impl Checker<'_> {
             other => (other.clone(), false),
         };
         let Some(found) = self.field(whole.at, &ty, field) else { return Typed::unknown() };
-        let cost = of.cost.saturating_add(1);
+        let cost = of.cost.saturating_add(u64::from(optional || matches!(of.ty, Type::Map(_) | Type::Object(_))));
+        let trail = if optional { Trail::Start } else { self.step(&of.trail, Step::Field(field)) };
         let node = Node::Select { of: Box::new(of.node), field: field.into(), optional };
-        let mut typed = Typed::declared(node, &found, cost);
+        let mut typed = Typed::declared(node, &found, cost).at(trail);
         if optional || was_optional {
             typed.ty = Type::optional(typed.ty);
         }
@@ -174,7 +198,7 @@ impl Checker<'_> {
             other => other.clone(),
         };
         self.field(at, &inner, field);
-        Typed { node: Node::Has { of: Box::new(of.node), field: field.into() }, ty: Type::Bool, size: Size::ONE, cost: of.cost }
+        Typed::new(Node::Has { of: Box::new(of.node), field: field.into() }, Type::Bool, Size::ONE, of.cost)
     }
 
     fn chain(&mut self, at: usize, parts: &[Expr], name: &str, node: fn(Vec<Node>) -> Node) -> Typed {
@@ -184,7 +208,7 @@ impl Checker<'_> {
             return self.mismatch(at, name, &[&parts[left].ty, &parts[right].ty], false);
         }
         let cost = parts.iter().fold(0_u64, |sum, part| sum.saturating_add(part.cost));
-        Typed { node: node(parts.into_iter().map(|part| part.node).collect()), ty: Type::Bool, size: Size::ONE, cost }
+        Typed::new(node(parts.into_iter().map(|part| part.node).collect()), Type::Bool, Size::ONE, cost)
     }
 
     fn call(&mut self, at: usize, name: &str, target: Option<&Expr>, args: &[Expr]) -> Typed {
@@ -218,6 +242,7 @@ impl Checker<'_> {
             size: yes.size.or(no.size),
             cost: test.cost.saturating_add(yes.cost.max(no.cost)),
             node: Node::If(Box::new([test.node, yes.node, no.node])),
+            trail: Trail::Start,
         }
     }
 
@@ -237,8 +262,9 @@ impl Checker<'_> {
         let Some(found) = found else { return self.mismatch(at, name, &[&of.ty, &index.ty], false) };
         let optional = name == "_[?_]";
         let cost = of.cost.saturating_add(index.cost).saturating_add(1);
+        let trail = if optional || was_optional { Trail::Start } else { self.step(&of.trail, Step::Inner) };
         let node = Node::Index { of: Box::new(of.node), index: Box::new(index.node), optional };
-        let mut typed = Typed::declared(node, &found, cost);
+        let mut typed = Typed::declared(node, &found, cost).at(trail);
         if optional || was_optional {
             typed.ty = Type::optional(typed.ty);
         }
@@ -257,16 +283,17 @@ impl Checker<'_> {
             if overload.args.iter().zip(&args).all(|(wanted, arg)| wanted.takes(&arg.ty, &mut params)) {
                 let own = overload.result.filled(&params);
                 result = Some(result.map_or(own.clone(), |known| joined(&known, &own)));
-                // One piece of code for all types that it knows.
-                if !choices.iter().any(|known| std::ptr::eq(known.entry, overload.entry)) {
-                    choices.push(overload);
-                }
+                choices.push(overload);
             }
         }
         let Some(ty) = result else {
             let types: Vec<&Type> = args.iter().map(|arg| &arg.ty).collect();
             return self.mismatch(at, name, &types, is_method);
         };
+        // Where one piece of code serves all, a run need not choose.
+        if choices.iter().all(|overload| std::ptr::eq(overload.entry, choices[0].entry)) {
+            choices.truncate(1);
+        }
         if regexes::takes_pattern(name) && !self.pattern(at, name, &mut args) {
             return Typed::unknown();
         }
@@ -275,7 +302,7 @@ impl Checker<'_> {
         let (price, size) = estimates.reduce(|a, b| (a.0.max(b.0), a.1.or(b.1))).unwrap_or((1, Size::UNKNOWN));
         let cost = args.iter().fold(price, |sum, arg| sum.saturating_add(arg.cost));
         let node = Node::Call { choices, args: args.into_iter().map(|arg| arg.node).collect() };
-        Typed { node: self.folded(at, name, node), ty, size, cost }
+        Typed::new(self.folded(at, name, node), ty, size, cost)
     }
 
     /// A pattern in the source is compiled here, once.
@@ -327,7 +354,7 @@ impl Checker<'_> {
             nodes.push((typed.node, item.optional));
         }
         let size = Size::exactly(items.len() as u64);
-        Typed { node: constant_list(nodes), ty: Type::list(element.unwrap_or(Bounded::unlimited(Type::Dyn))), size, cost }
+        Typed::new(constant_list(nodes), Type::list(element.unwrap_or(Bounded::unlimited(Type::Dyn))), size, cost)
     }
 
     /// The type of what an optional item adds.
@@ -377,7 +404,7 @@ impl Checker<'_> {
             nodes.push((key.node, value.node, entry.optional));
         }
         let ty = Type::map(key_type.unwrap_or(Type::Dyn), value_type.unwrap_or(Bounded::unlimited(Type::Dyn)));
-        Typed { node: constant_map(nodes), ty, size: Size::exactly(entries.len() as u64), cost }
+        Typed::new(constant_map(nodes), ty, Size::exactly(entries.len() as u64), cost)
     }
 
     fn object(&mut self, at: usize, name: &str, fields: &[(String, Item)]) -> Typed {
@@ -397,68 +424,7 @@ impl Checker<'_> {
             cost = cost.saturating_add(typed.cost);
             nodes.push((field.as_str().into(), typed.node, item.optional));
         }
-        Typed { node: Node::Struct(nodes), ty, size: Size::exactly(fields.len() as u64), cost }
-    }
-
-    /// The variables of a macro over that type.
-    fn bound(&mut self, at: usize, fold: &Fold, range: &Typed) -> Vec<Bounded> {
-        let any = || Bounded::unlimited(Type::Dyn);
-        let pairs = fold.names.len() == 2;
-        let (key, value) = match (&range.ty, fold.kind) {
-            (Type::Optional(inner), FoldKind::OptMap | FoldKind::OptFlatMap) => (any(), Bounded::unlimited(inner.as_ref().clone())),
-            (Type::Dyn, _) => (any(), any()),
-            (Type::List(list), kind) if !matches!(kind, FoldKind::OptMap | FoldKind::OptFlatMap) => (Type::Int.into(), list.items.clone()),
-            (Type::Map(map), _) if pairs => (map.key.clone(), map.value.clone()),
-            (Type::Map(map), _) => (any(), map.key.clone()),
-            (other, _) => {
-                self.fault(at, format!("expression of type '{other}' cannot be range of a comprehension (must be list, map, or dynamic)"));
-                (any(), any())
-            }
-        };
-        if pairs { vec![key, value] } else { vec![value] }
-    }
-
-    fn fold(&mut self, at: usize, fold: &Fold) -> Typed {
-        let range = self.expr(&fold.range);
-        let bound = self.bound(fold.range.at, fold, &range);
-        let depth = self.locals.len();
-        self.locals.extend(fold.names.iter().cloned().zip(bound.iter().cloned()));
-        let filter = fold.filter.as_ref().map(|filter| self.expr(filter));
-        let body = self.expr(&fold.body);
-        self.locals.truncate(depth);
-        if let Some(wrong) = filter.as_ref().filter(|filter| !is_bool(&filter.ty)) {
-            return self.mismatch(at, "_?_:_", &[&wrong.ty, &Type::list(body.ty.clone()), &Type::list(body.ty.clone())], false);
-        }
-        let decides = matches!(fold.kind, FoldKind::All | FoldKind::Exists | FoldKind::ExistsOne | FoldKind::Filter);
-        if decides && !is_bool(&body.ty) {
-            let name = match fold.kind {
-                FoldKind::All => "_&&_",
-                FoldKind::Exists => "_||_",
-                _ => return self.mismatch(at, "_?_:_", &[&body.ty, &Type::Int, &Type::Int], false),
-            };
-            return self.mismatch(at, name, &[&Type::Bool, &body.ty], false);
-        }
-        let item = bound.last().cloned().unwrap_or(Bounded::unlimited(Type::Dyn));
-        let made = Bounded { ty: body.ty.clone(), max: body.size.max };
-        // What each turn costs besides filter and body, as upstream expands the macro.
-        let (ty, step) = match fold.kind {
-            FoldKind::All => (Type::Bool, 3),
-            FoldKind::Exists => (Type::Bool, 4),
-            FoldKind::ExistsOne => (Type::Bool, 2),
-            FoldKind::Filter | FoldKind::Sort => (Type::list(item), cost::LIST + 3),
-            FoldKind::List => (Type::list(made), cost::LIST + 2),
-            FoldKind::Map => (Type::map(bound.first().map_or(Type::Dyn, |key| key.ty.clone()), made), 3),
-            FoldKind::Entries => (body.ty.clone(), 2),
-            FoldKind::OptMap => (Type::optional(body.ty.clone()), 1),
-            FoldKind::OptFlatMap => (body.ty.clone(), 1),
-        };
-        let turns = if matches!(fold.kind, FoldKind::OptMap | FoldKind::OptFlatMap) { 1 } else { range.size.max };
-        let turn = filter.as_ref().map_or(0, |filter| filter.cost).saturating_add(body.cost).saturating_add(step);
-        let cost = range.cost.saturating_add(turn.saturating_mul(turns)).saturating_add(1);
-        let size = if cost::is_scalar(&ty) { Size::ONE } else { Size::up_to(turns) };
-        let node =
-            FoldNode { kind: fold.kind, range: range.node, pairs: fold.names.len() == 2, filter: filter.map(|f| f.node), body: body.node };
-        Typed { node: Node::Fold(Box::new(node)), ty, size, cost }
+        Typed::new(Node::Struct(nodes), ty, Size::exactly(fields.len() as u64), cost)
     }
 }
 
