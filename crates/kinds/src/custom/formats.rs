@@ -3,18 +3,19 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use api::names;
+use cel::schema_formats::{duration, is_date, is_date_time};
 use serde_json::Value;
 
 /// Formats that are not known hold for everything.
 pub fn fits(text: &str, format: &str) -> bool {
     match format {
-        "date-time" | "datetime" => text.parse::<jiff::Timestamp>().is_ok(),
-        "date" => text.parse::<jiff::civil::Date>().is_ok(),
-        "duration" => is_duration(text),
+        "date-time" | "datetime" => is_date_time(text),
+        "date" => is_date(text),
+        "duration" => duration(text).is_some(),
         // One that is written as an IPv6 address counts, too.
-        "ipv4" => text.contains('.') && text.parse::<IpAddr>().is_ok(),
+        "ipv4" => text.contains('.') && without_zeros(text).parse::<IpAddr>().is_ok(),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "cidr" => text.parse::<ipnet::IpNet>().is_ok(),
+        "cidr" => without_zeros(text).parse::<ipnet::IpNet>().is_ok(),
         "mac" => is_mac(text),
         "uri" => cel::is_url(text),
         "hostname" => is_host(text),
@@ -24,7 +25,7 @@ pub fn fits(text: &str, format: &str) -> bool {
         "uuid4" => is_uuid(text, Some('4')),
         "uuid5" => is_uuid(text, Some('5')),
         "byte" => is_base64(text),
-        "hexcolor" => text.strip_prefix('#').is_some_and(|hex| matches!(hex.len(), 3 | 6) && is_hex(hex)),
+        "hexcolor" => Some(text.strip_prefix('#').unwrap_or(text)).is_some_and(|hex| matches!(hex.len(), 3 | 6) && is_hex(hex)),
         "rgbcolor" => is_rgb(text),
         "bsonobjectid" => text.len() == 24 && is_hex(text),
         "isbn10" => is_isbn(text, 10),
@@ -38,17 +39,15 @@ pub fn fits(text: &str, format: &str) -> bool {
     }
 }
 
-/// Whether a number can be held by its format, and what is said otherwise. Whole numbers without one have 64 bits.
+/// Whether a number can be held by its format, and what is said otherwise. Whole numbers with any but `int32` have 64 bits and a sign.
 pub fn refusal(number: &Value, ty: &str, format: &str, path: &str) -> Option<String> {
     let whole =
         || number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from)).or_else(|| number.as_f64().map(|n| n as i128));
     let is_in = |least: i128, most: i128| whole().is_some_and(|number| (least..=most).contains(&number));
     let fits = match (ty, format) {
         ("integer", "int32") => is_in(i32::MIN.into(), i32::MAX.into()),
-        ("integer", "uint32") => is_in(0, u32::MAX.into()),
-        ("integer", "uint64") => is_in(0, u64::MAX.into()),
         ("integer", _) => is_in(i64::MIN.into(), i64::MAX.into()),
-        (_, "float" | "float32") => number.as_f64().is_none_or(|number| number.abs() <= f64::from(f32::MAX)),
+        ("number", "float") => number.as_f64().is_none_or(|number| number.abs() <= f64::from(f32::MAX)),
         _ => true,
     };
     let with = if format.is_empty() { "(default format)".to_owned() } else { format!("with format {format}") };
@@ -59,29 +58,11 @@ fn is_hex(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// As Go writes them, or in words: `5 days`.
-fn is_duration(text: &str) -> bool {
-    const UNITS: &[&str] = &["ns", "us", "\u{b5}s", "ms", "s", "m", "h", "d", "w", "hr", "wk"];
-    const LONG: &[&str] = &["nano", "micro", "milli", "sec", "min", "hour", "day", "week"];
-    if base::duration::parse(text.trim_start_matches('-')).is_ok() {
-        return true;
-    }
-    let (mut rest, mut is_any) = (text.trim(), false);
-    while !rest.is_empty() {
-        let unit = rest.trim_start_matches(|c: char| c.is_ascii_digit());
-        if unit.len() == rest.len() {
-            return false;
-        }
-        let unit = unit.trim_start();
-        let end = unit.find(|c: char| !c.is_alphabetic()).unwrap_or(unit.len());
-        let name = unit[..end].to_lowercase();
-        is_any |= UNITS.contains(&name.as_str()) || LONG.iter().any(|long| name.starts_with(long));
-        if end == 0 {
-            return false;
-        }
-        rest = unit[end..].trim_start();
-    }
-    is_any
+/// The numbers of an IPv4 address may begin with zeros.
+fn without_zeros(text: &str) -> String {
+    let plain =
+        |part: &str| part.parse::<u8>().ok().filter(|_| part.starts_with('0')).map_or_else(|| part.to_owned(), |number| number.to_string());
+    text.split('.').map(plain).collect::<Vec<_>>().join(".")
 }
 
 /// Of 6, 8 or 20 bytes, in pairs of digits or groups of four.
@@ -151,7 +132,7 @@ fn digits(text: &str) -> String {
 
 fn is_isbn(text: &str, length: usize) -> bool {
     let text = digits(text);
-    if text.len() != length || !text[..length - 1].bytes().all(|byte| byte.is_ascii_digit()) {
+    if text.len() != length || !text.is_ascii() {
         return false;
     }
     let value = |(index, c): (usize, char)| match c {
@@ -204,7 +185,14 @@ mod tests {
             ("uuid", "01234567-89ab-cdef-0123-456789abcdef", "0123"),
             ("uuid4", "01234567-89ab-4def-8123-456789abcdef", "01234567-89ab-cdef-0123-456789abcdef"),
             ("byte", "YQ==", "YQ="),
-            ("hexcolor", "#a0f", "a0f"),
+            ("hexcolor", "a0f", "#a0f0"),
+            ("date-time", "9999-12-31T23:59:59Z", "2020-01-02 03:04:05Z"),
+            ("date-time", "2020-01-02t03:04:05.1234567891234+02:00", "2020-01-02T03:04Z"),
+            ("date", "9999-12-31", "20200102"),
+            ("duration", "PT5M", "1y"),
+            ("ipv4", "01.2.3.4", "1.2.3.256"),
+            ("uri", "urn:a:b", "http://a#b"),
+            ("isbn", "0306406152", "\u{e9}\u{e9}\u{e9}\u{e9}\u{e9}"),
             ("rgbcolor", "rgb(1, 2, 255)", "rgb(1, 2, 256)"),
             ("bsonobjectid", "0123456789abcdef01234567", "0123"),
             ("isbn", "0-306-40615-2", "0-306-40615-3"),
@@ -227,6 +215,7 @@ mod tests {
         check(json!(2_147_483_647), "integer", "int32", None);
         check(json!(3_000_000_000u32), "integer", "int32", Some("Checked value must be of type integer with format int32 in spec.x"));
         check(json!(u64::MAX), "integer", "", Some("Checked value must be of type integer (default format) in spec.x"));
+        check(json!(-1), "integer", "uint32", None);
         check(json!(i64::MIN), "integer", "int64", None);
         check(json!(1e39), "number", "float", Some("Checked value must be of type number with format float in spec.x"));
         check(json!(1e39), "number", "double", None);

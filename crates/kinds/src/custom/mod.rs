@@ -92,6 +92,7 @@ pub struct CustomRow {
     cells: Vec<Option<JsonPath>>,
     selectable: Vec<(&'static str, JsonPath)>,
     scale: ScalePaths<'static>,
+    has_scale: bool,
     has_status: bool,
     /// Compiled from the schema.
     rules: Option<Rules>,
@@ -146,7 +147,8 @@ impl CustomRow {
         // The owner of the bytes knows the fields of all versions: by what it says they are selected.
         let selects = spec.versions.iter().filter(|other| version.storage || other.name == version.name);
         let selectable: BTreeSet<&str> = selects.flat_map(|v| v.selectable_fields.iter().flatten()).map(|f| f.json_path.as_str()).collect();
-        let given = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()).map(Codec::encode_value);
+        let mut given = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()).map(Codec::encode_value);
+        given.iter_mut().for_each(structure::make_whole);
         let (has_schema, rules) = (given.is_some(), given.as_ref().and_then(Rules::new));
         let (schema, limits) = complete(given.unwrap_or_else(|| json!({})));
         Self {
@@ -166,22 +168,50 @@ impl CustomRow {
                 status_replicas: pointer(&scale.status_replicas_path),
                 selector: scale.label_selector_path.as_deref().map_or("/", pointer),
             }),
+            has_scale: scale.is_some(),
             has_status,
             info: interned::info(info),
         }
     }
 
-    /// What the schema's own rules say. They need an object that has the shape they were written for.
+    /// What the scale and the schema's own rules say. These need an object that has the shape they were written for.
     fn judge(&self, object: &dyn Object, old: Option<&dyn Object>, errors: &mut FieldErrors) {
-        use api::field::FieldErrorKind::{Duplicate, NotSupported, Required, TooLong, TypeInvalid};
+        use api::field::FieldErrorKind::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
+        self.replicas(object, old, errors);
         let Some(rules) = &self.rules else { return };
-        if errors.0.iter().any(|error| matches!(error.kind, Duplicate | NotSupported | Required | TooLong | TypeInvalid)) {
+        if errors.0.iter().any(|error| matches!(error.kind, NotSupported | Required | TooLong | TooMany | TypeInvalid)) {
             let detail =
                 "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
             return errors.invalid(&api::Path::default(), &Value::Null, detail);
         }
-        let old = old.map(|old| custom(old).to_value());
-        rules::run(rules, &custom(object).to_value(), old.as_ref(), errors);
+        let seen = |object: &dyn Object| {
+            let mut value = custom(object).to_value();
+            // These are the server's, and may be set on one side only: `self == oldSelf` at the root must not notice.
+            if let Some(meta) = value["metadata"].as_object_mut() {
+                meta.remove("managedFields");
+                meta.remove("resourceVersion");
+            }
+            value
+        };
+        rules::run(rules, &seen(object), old.map(seen).as_ref(), errors);
+    }
+
+    /// Counts of replicas must fit into a `Scale`.
+    fn replicas(&self, object: &dyn Object, old: Option<&dyn Object>, errors: &mut FieldErrors) {
+        if !self.has_scale {
+            return;
+        }
+        for pointer in [self.scale.spec_replicas, self.scale.status_replicas] {
+            let count = |object: &dyn Object| {
+                let (part, rest) = pointer.split_at(pointer.get(1..)?.find('/')? + 1);
+                custom(object).fields.get(&part[1..])?.pointer(rest)?.as_i64()
+            };
+            let Some(count) = count(object).filter(|new| old.and_then(count) != Some(*new)) else { continue };
+            if !(0..=i32::MAX.into()).contains(&count) {
+                let detail = if count < 0 { "should be a non-negative integer" } else { "should be less than or equal to 2147483647" };
+                errors.invalid(&api::Path::new(&pointer.replace('/', ".")), count, detail);
+            }
+        }
     }
 
     /// What the schema is about. Metadata has rules of its own, but is there for whoever demands it.
@@ -197,6 +227,7 @@ impl CustomRow {
 
     fn object(&self, mut value: Value) -> Result<CustomObject, DecodeError> {
         structure::prune(&mut value, &self.schema);
+        structure::make_whole(&mut value);
         let Value::Object(mut fields) = value else { return Err(DecodeError("the object is no JSON object".into())) };
         fields.remove("apiVersion");
         fields.remove("kind");
@@ -237,7 +268,10 @@ fn columns(version: &CustomResourceDefinitionVersion) -> (&'static [Column], Vec
             kind: interned::text(&own.type_),
             format: interned::text(own.format.as_deref().unwrap_or_default()),
             priority: own.priority.unwrap_or(0),
-            description: interned::text(own.description.as_deref().unwrap_or_default()),
+            description: match own.description.as_deref().unwrap_or_default() {
+                "" => interned::text(&format!("Custom resource definition column (in JSONPath format): {}", own.json_path)),
+                text => interned::text(text),
+            },
         });
         cells.push(JsonPath::parse(&own.json_path));
     }
@@ -255,6 +289,7 @@ fn cell(kind: &str, value: Option<&Value>, now: jiff::Timestamp) -> Value {
         ("string", other) => other.to_string().into(),
         ("integer", Value::Number(number)) => number.as_i64().or_else(|| number.as_f64().map(|n| n as i64)).into(),
         ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => value.clone(),
+        ("date", Value::String(text)) if matches!(text.as_str(), "" | "0001-01-01T00:00:00Z") => "<unknown>".into(),
         ("date", Value::String(text)) => match text.parse() {
             Ok(time) => ago(time, now).into(),
             Err(_) => "<invalid>".into(),
@@ -385,11 +420,24 @@ impl Row for CustomRow {
     fn selectable_fields(&self, json: &[u8]) -> Result<Vec<String>, DecodeError> {
         let value: Value = serde_json::from_slice(json).map_err(|error| DecodeError(error.to_string()))?;
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        Ok(self.selectable.iter().map(|(_, path)| path.find(&value).map(text).unwrap_or_default()).collect())
+        Ok(self
+            .selectable
+            .iter()
+            .map(|(_, path)| path.find(&value).filter(|value| !value.is_null()).map(text).unwrap_or_default())
+            .collect())
     }
 
-    fn warnings(&self, _object: &dyn Object, _old: Option<&dyn Object>) -> Vec<String> {
-        Vec::new()
+    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String> {
+        let had = old.and_then(|old| old.meta().finalizers.as_deref()).unwrap_or_default();
+        let is_plain = |name: &&String| !name.contains('/') && !matches!(name.as_str(), "orphan" | "foregroundDeletion" | "kubernetes");
+        let warning = |name: &String| {
+            let with = if name.contains('.') { " including a path (/)" } else { "" };
+            format!(
+                "metadata.finalizers: {name:?}: prefer a domain-qualified finalizer name{with} to avoid accidental conflicts with other \
+                 finalizer writers"
+            )
+        };
+        object.meta().finalizers.iter().flatten().filter(is_plain).filter(|name| !had.contains(name)).map(warning).collect()
     }
 
     /// All stored versions have the same fields, or a webhook has made those of this one already.

@@ -1,5 +1,7 @@
 //! The simple JSON paths of CustomResourceDefinitions: `.spec.replicas`, `.status.conditions[?(@.type=="Ready")].status`.
 
+use std::cmp::Ordering;
+
 use serde_json::Value;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,12 +11,14 @@ enum Step {
     Index(i64),
     /// `[-1:]`, `[0:2]`: from the first up to the last, which does not count.
     Slice(Option<i64>, Option<i64>),
-    /// `[*]`
+    /// `[*]`, `.*`
     All,
-    /// The items whose value under the fields is this text, or is not.
-    Where(Vec<String>, bool, String),
+    /// `..`: the value and all that is inside of it.
+    Below,
+    /// The items whose value at the steps stands to this one in one of these ways.
+    Where(Vec<Step>, &'static [Ordering], Value),
     /// The items that have such a value.
-    Having(Vec<String>),
+    Having(Vec<Step>),
 }
 
 /// A path that was understood.
@@ -24,23 +28,7 @@ pub struct JsonPath(Vec<Step>);
 impl JsonPath {
     /// `None` for what is no simple path.
     pub fn parse(text: &str) -> Option<Self> {
-        let mut steps = Vec::new();
-        let mut rest = text.strip_prefix('$').unwrap_or(text);
-        while !rest.is_empty() {
-            if let Some(inner) = rest.strip_prefix('[') {
-                let end = closing(inner)?;
-                steps.push(bracket(&inner[..end])?);
-                rest = &inner[end + 1..];
-            } else {
-                let (name, after) = field(rest.strip_prefix('.').unwrap_or(rest));
-                if name.is_empty() {
-                    return None;
-                }
-                steps.push(Step::Field(name));
-                rest = after;
-            }
-        }
-        (!steps.is_empty()).then_some(Self(steps))
+        steps(text.strip_prefix('$').unwrap_or(text).trim_end()).filter(|steps| !steps.is_empty()).map(Self)
     }
 
     /// The first value that the path leads to.
@@ -56,6 +44,29 @@ impl JsonPath {
         });
         names.collect()
     }
+}
+
+fn steps(mut rest: &str) -> Option<Vec<Step>> {
+    let mut steps = Vec::new();
+    while !rest.is_empty() {
+        if let Some(inner) = rest.strip_prefix('[') {
+            let end = closing(inner)?;
+            steps.push(bracket(&inner[..end])?);
+            rest = &inner[end + 1..];
+        } else if rest.starts_with("..") && !steps.contains(&Step::Below) {
+            // Once only: each one more would search the object again for every value in it.
+            steps.push(Step::Below);
+            rest = &rest[1..];
+        } else {
+            let (name, after) = field(rest.strip_prefix('.').unwrap_or(rest));
+            if name.is_empty() {
+                return None;
+            }
+            steps.push(if name == "*" { Step::All } else { Step::Field(name) });
+            rest = after;
+        }
+    }
+    Some(steps)
 }
 
 /// A field's name up to the next step; `\.` is a dot of the name.
@@ -74,10 +85,12 @@ fn field(text: &str) -> (String, &str) {
 
 /// Where the bracket closes that is open at the start; brackets in quotes do not count.
 fn closing(text: &str) -> Option<usize> {
-    let mut quote = None;
+    let (mut quote, mut depth) = (None, 0);
     text.char_indices().find_map(|(at, letter)| {
         match (quote, letter) {
-            (None, ']') => return Some(at),
+            (None, ']') if depth == 0 => return Some(at),
+            (None, ']') => depth -= 1,
+            (None, '[') => depth += 1,
             (None, '"' | '\'') => quote = Some(letter),
             (Some(open), _) if open == letter => quote = None,
             _ => {}
@@ -86,25 +99,35 @@ fn closing(text: &str) -> Option<usize> {
     })
 }
 
+const SIGNS: &[(&str, &[Ordering])] = &[
+    ("==", &[Ordering::Equal]),
+    ("!=", &[Ordering::Less, Ordering::Greater]),
+    ("<=", &[Ordering::Less, Ordering::Equal]),
+    (">=", &[Ordering::Greater, Ordering::Equal]),
+    ("<", &[Ordering::Less]),
+    (">", &[Ordering::Greater]),
+];
+
 fn bracket(inner: &str) -> Option<Step> {
-    if inner == "*" {
+    if matches!(inner, "*" | "") {
         return Some(Step::All);
     }
     if let Some(name) = quoted(inner) {
-        return Some(Step::Field(name.to_owned()));
+        return Some(Step::Field(name.replace("\\.", ".")));
     }
     let Some(filter) = inner.strip_prefix("?(").and_then(|rest| rest.strip_suffix(')')) else { return place(inner) };
-    let fields = |path: &str| Some(path.trim().strip_prefix("@.")?.split('.').map(str::to_owned).collect::<Vec<_>>());
-    let (is_equal, (path, wanted)) = match (filter.split_once("=="), filter.split_once("!=")) {
-        (Some(parts), _) => (true, parts),
-        (None, Some(parts)) => (false, parts),
-        (None, None) => return fields(filter).map(Step::Having),
-    };
-    let wanted = wanted.trim();
-    Some(Step::Where(fields(path)?, is_equal, quoted(wanted).unwrap_or(wanted).to_owned()))
+    // Filters in filters would have no end.
+    let within = |path: &str| steps(path.trim().strip_prefix('@').filter(|path| !path.contains("?("))?);
+    let Some(at) = filter.find(['=', '!', '<', '>']) else { return within(filter).map(Step::Having) };
+    let (sign, orders) = SIGNS.iter().find(|(sign, _)| filter[at..].starts_with(sign))?;
+    let wanted = filter[at + sign.len()..].trim();
+    let wanted = quoted(wanted).map_or_else(|| serde_json::from_str(wanted).unwrap_or_else(|_| wanted.into()), Value::from);
+    Some(Step::Where(within(&filter[..at])?, orders, wanted))
 }
 
 fn place(inner: &str) -> Option<Step> {
+    // Of `[0,1]` only the first is shown.
+    let inner = inner.split(',').next()?;
     let Some((from, to)) = inner.split_once(':') else { return inner.trim().parse().ok().map(Step::Index) };
     let bound = |text: &str| if text.trim().is_empty() { Some(None) } else { text.trim().parse().ok().map(Some) };
     Some(Step::Slice(bound(from)?, bound(to)?))
@@ -133,22 +156,28 @@ fn find<'v>(steps: &[Step], value: &'v Value) -> Option<&'v Value> {
             let at = |bound: Option<i64>, usual: usize| bound.map_or(usual, |number| index(number, items.len())).min(items.len());
             items.get(at(*from, 0)..at(*to, items.len()))?.iter().find_map(|item| find(rest, item))
         }
-        Step::Having(fields) => {
-            let has = |item: &&Value| fields.iter().try_fold(*item, |value, name| value.get(name)).is_some();
-            value.as_array()?.iter().filter(has).find_map(|item| find(rest, item))
-        }
-        Step::All => value.as_array()?.iter().find_map(|item| find(rest, item)),
-        Step::Where(fields, is_equal, wanted) => {
-            let fits = |item: &&Value| {
-                let found = fields.iter().try_fold(*item, |value, name| value.get(name));
-                found.is_some_and(|found| {
-                    let is_it = found.as_str() == Some(wanted)
-                        || (!found.is_string() && serde_json::from_str(wanted).is_ok_and(|wanted: Value| wanted == *found));
-                    is_it == *is_equal
-                })
-            };
+        Step::Having(at) => value.as_array()?.iter().filter(|item| find(at, item).is_some()).find_map(|item| find(rest, item)),
+        Step::All => first_inside(rest, value),
+        Step::Below => find(rest, value).or_else(|| first_inside(steps, value)),
+        Step::Where(at, orders, wanted) => {
+            let fits = |item: &&Value| find(at, item).and_then(|found| order(found, wanted)).is_some_and(|order| orders.contains(&order));
             value.as_array()?.iter().filter(fits).find_map(|item| find(rest, item))
         }
+    }
+}
+
+fn first_inside<'v>(steps: &[Step], value: &'v Value) -> Option<&'v Value> {
+    match value {
+        Value::Object(fields) => fields.values().find_map(|inner| find(steps, inner)),
+        other => other.as_array()?.iter().find_map(|inner| find(steps, inner)),
+    }
+}
+
+fn order(a: &Value, b: &Value) -> Option<Ordering> {
+    match (a, b) {
+        (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
+        (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
+        _ => a.as_f64()?.partial_cmp(&b.as_f64()?),
     }
 }
 
@@ -162,7 +191,7 @@ mod tests {
     fn paths() {
         let object = json!({
             "metadata": {"labels": {"a.b/c": "x"}},
-            "status": {"conditions": [{"type": "Synced", "status": "False"}, {"type": "Ready", "status": "True"}], "n": 3},
+            "status": {"conditions": [{"type": "Synced", "status": "False"}, {"type": "Ready", "status": "True"}], "n": 3, "l": [1, 5]},
         });
         let check = |path: &str, expected: Value| {
             let found = JsonPath::parse(path).and_then(|path| path.find(&object).cloned()).unwrap_or(Value::Null);
@@ -184,6 +213,12 @@ mod tests {
         check(".status.conditions[?(@.reason)].type", Value::Null);
         check(r".metadata.labels.a\.b/c", json!("x"));
         check(".metadata.labels['a.b/c']", json!("x"));
+        check(r".metadata.labels['a\.b/c']", json!("x"));
+        check(".metadata.labels.*", json!("x"));
+        check(".status..type", json!("Synced"));
+        check(".status.conditions[].type", json!("Synced"));
+        check(".status.l[?(@>1)]", json!(5));
+        check(".status.l[1,0]", json!(5));
         check(".spec.none", Value::Null);
         check(".status[", Value::Null);
         check("..", Value::Null);

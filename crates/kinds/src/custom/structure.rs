@@ -59,6 +59,20 @@ fn prune_within_preserved(value: &mut Value, schema: &Value) {
     }
 }
 
+/// Writes `1.0` as `1`, as upstream stores it: a client in Go cannot read the first into an integer.
+pub fn make_whole(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(make_whole),
+        Value::Array(items) => items.iter_mut().for_each(make_whole),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < i64::MAX as f64) {
+                *number = (whole as i64).into();
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Fills in what is missing and has a default. A null where none may be counts as missing: without a default it goes, but not from a list.
 pub fn default(value: &mut Value, schema: &Value) {
     match value {

@@ -127,3 +127,23 @@ fn rules_hold_for_scale_and_limits_for_names() {
     assert_eq!(refused("", None, object("b", 1)), ["metadata.name"]);
     assert!(refused("scale", Some(object("b", 1)), object("b", 3)).is_empty() && refused("", None, object("a", 1)).is_empty());
 }
+
+#[test]
+fn replicas_fit_into_a_scale() {
+    let part = json!({"type": "object", "properties": {"replicas": {"type": "integer"}}});
+    let refused = refusals(json!({"spec": part, "status": part}));
+    let object = |spec: i64, status: i64| json!({"spec": {"replicas": spec}, "status": {"replicas": status}});
+    assert_eq!(refused("", None, object(1 << 31, 0)), [".spec.replicas"]);
+    assert_eq!(refused("status", Some(object(-1, 0)), object(-1, -1)), [".status.replicas"]);
+}
+
+#[test]
+fn whole_numbers_lose_their_point_and_new_finalizers_should_have_a_path() {
+    let row = rows_of(&definition())[1].0.clone();
+    let object = row.decode(br#"{"metadata": {"finalizers": ["a.b", "a.b/c", "orphan"]}, "spec": [1.0, 1e3, 1.5]}"#).unwrap();
+    assert_eq!(object.to_value()["spec"].to_string(), "[1,1000,1.5]");
+    let expected = "metadata.finalizers: \"a.b\": prefer a domain-qualified finalizer name including a path (/) to avoid accidental \
+                    conflicts with other finalizer writers";
+    assert_eq!(row.warnings(&*object, None), [expected]);
+    assert!(row.warnings(&*object, Some(&*object)).is_empty());
+}

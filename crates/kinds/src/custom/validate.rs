@@ -1,6 +1,6 @@
 //! OpenAPI v3 schemas as rules on objects, in upstream's words (kube-openapi/pkg/validation, apiextensions-apiserver/pkg/apiserver/validation).
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path, names};
@@ -24,15 +24,17 @@ pub fn changed(path: &Path, value: &Value, old: Option<&Value>, schema: &Value, 
         return;
     }
     if !fits_type(value, schema) {
-        let (wanted, got) = (schema["type"].as_str().unwrap_or_default(), type_of(value));
+        let wanted = if flag(schema, "x-kubernetes-int-or-string") { Some("integer,string") } else { schema["type"].as_str() };
+        let (wanted, got) = (wanted.unwrap_or_default(), type_of(value));
         errors.type_invalid(path, got, &format!("{path} in body must be of type {wanted}: {got:?}"));
         return;
     }
     if let Some(values) = schema.get("enum").and_then(Value::as_array)
+        && !values.is_empty()
         && !values.contains(value)
     {
         let values: Vec<String> = values.iter().map(text).collect();
-        errors.not_supported(path, &*text(value), &values.iter().map(String::as_str).collect::<Vec<_>>());
+        errors.not_supported(path, value, &values.iter().map(String::as_str).collect::<Vec<_>>());
     }
     match value {
         Value::String(string) => strings(path, string, schema, errors),
@@ -92,7 +94,7 @@ fn strings(path: &Path, value: &str, schema: &Value, errors: &mut FieldErrors) {
         }
     }
     if let Some(format) = schema.get("format").and_then(Value::as_str).filter(|format| !formats::fits(value, format)) {
-        errors.invalid(path, value, &format!("{path} in body must be of type {format}: {value:?}"));
+        errors.type_invalid(path, value, &format!("{path} in body must be of type {format}: {value:?}"));
     }
 }
 
@@ -100,12 +102,12 @@ fn strings(path: &Path, value: &str, schema: &Value, errors: &mut FieldErrors) {
 const MOST_PATTERNS: usize = 512;
 
 /// To compile one takes a hundred times longer than to look whether a text fits it.
-fn compiled(pattern: &str) -> Option<Regex> {
-    static KNOWN: LazyLock<RwLock<HashMap<String, Option<Regex>>>> = LazyLock::new(RwLock::default);
+fn compiled(pattern: &str) -> Option<Arc<Regex>> {
+    static KNOWN: LazyLock<RwLock<HashMap<String, Option<Arc<Regex>>>>> = LazyLock::new(RwLock::default);
     if let Some(known) = KNOWN.read().get(pattern) {
         return known.clone();
     }
-    let made = cel::pattern::compile(pattern).ok();
+    let made = cel::pattern::of_schema(pattern).ok().map(Arc::new);
     let mut known = KNOWN.write();
     if known.len() >= MOST_PATTERNS {
         known.clear();
@@ -136,9 +138,18 @@ fn numbers(path: &Path, value: &Value, schema: &Value, errors: &mut FieldErrors)
             _ => {}
         }
     }
-    if let Some((shown, _)) = limit("multipleOf").filter(|(_, factor)| *factor > 0.0 && (number / factor).fract() != 0.0) {
+    if let Some((shown, _)) = limit("multipleOf").filter(|(_, factor)| *factor > 0.0 && !is_multiple(value, *factor)) {
         errors.invalid(path, value, &format!("{path} in body should be a multiple of {shown}"));
     }
+}
+
+/// As nearly as fractions can be: 0.3 is one of 0.1.
+fn is_multiple(value: &Value, factor: f64) -> bool {
+    if let Some(whole) = value.as_i64().filter(|_| factor.fract() == 0.0) {
+        return whole % (factor as i64) == 0;
+    }
+    let times = value.as_f64().unwrap_or_default() / factor;
+    (times - times.round()).abs() <= 2e-9 * times.abs()
 }
 
 fn lists(path: &Path, items: &[Value], had: &[Value], schema: &Value, errors: &mut FieldErrors) {
@@ -146,7 +157,7 @@ fn lists(path: &Path, items: &[Value], had: &[Value], schema: &Value, errors: &m
         errors.too_many(path, items.len(), max);
     }
     if let Some(min) = count(schema, "minItems").filter(|min| items.len() < *min) {
-        errors.invalid(path, items.len().to_string().as_str(), &format!("{path} in body should have at least {min} items"));
+        errors.invalid(path, &Value::from(items.len()), &format!("{path} in body should have at least {min} items"));
     }
     let before: HashMap<String, &Value> = had.iter().filter_map(|item| Some((key_of(item, schema)?.to_string(), item))).collect();
     let had_duplicates = !before.is_empty() && before.len() < had.len();
@@ -194,7 +205,7 @@ fn objects(path: &Path, value: &Value, old: Option<&Value>, schema: &Value, erro
         errors.too_many(path, fields.len(), max);
     }
     if let Some(min) = count(schema, "minProperties").filter(|min| fields.len() < *min) {
-        errors.invalid(path, value, &format!("{path} in body should have at least {min} properties"));
+        errors.invalid(path, &Value::from(fields.len()), &format!("{path} in body should have at least {min} properties"));
     }
     for (name, value) in fields {
         let named = schema.get("properties").and_then(|properties| properties.get(name));
@@ -209,7 +220,7 @@ fn embedded(path: &Path, fields: &Map<String, Value>, errors: &mut FieldErrors) 
     for name in ["apiVersion", "kind"] {
         let path = path.child(name);
         match fields.get(name).map(|value| value.as_str()) {
-            None => errors.required(&path, "must not be empty"),
+            None => errors.required(&path, ""),
             Some(Some("")) => errors.invalid(&path, "", "must not be empty"),
             Some(Some(version)) if name == "apiVersion" && version.matches('/').count() > 1 => {
                 errors.invalid(&path, version, &format!("unexpected GroupVersion string: {version}"));
@@ -295,6 +306,10 @@ mod tests {
             &[r#"<nil>: Invalid value: "": Checked value must be of type integer with format int32 in spec.x"#],
         );
         check(json!({"x-kubernetes-int-or-string": true}), json!("50%"), &[]);
+        check(json!({"type": "string", "pattern": r"^[\p{L}\p{N}_.-]{0,63}$"}), json!("\u{e9}"), &[]);
+        let tenths = json!({"type": "number", "multipleOf": 0.1});
+        check(tenths.clone(), json!(0.3), &[]);
+        check(tenths, json!(0.35), &["spec.x: Invalid value: 0.35: spec.x in body should be a multiple of 0.1"]);
         check(json!({"type": "string", "nullable": true}), Value::Null, &[]);
         check(
             json!({"type": "array", "items": {"type": "string"}, "x-kubernetes-list-type": "set"}),
@@ -312,11 +327,7 @@ mod tests {
     fn objects_in_objects_say_what_they_are() {
         let schema = json!({"type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true});
         check(schema.clone(), json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}}), &[]);
-        check(
-            schema.clone(),
-            json!({"spec": {}}),
-            &["spec.x.apiVersion: Required value: must not be empty", "spec.x.kind: Required value: must not be empty"],
-        );
+        check(schema.clone(), json!({"spec": {}}), &["spec.x.apiVersion: Required value", "spec.x.kind: Required value"]);
         check(schema, json!({"apiVersion": "v1", "kind": ""}), &[r#"spec.x.kind: Invalid value: "": must not be empty"#]);
     }
 

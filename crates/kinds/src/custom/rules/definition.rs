@@ -51,10 +51,10 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
     if check.total > TOTAL_LIMIT {
         check.dear.order_by(|(a, _), (b, _)| b.cmp(a));
         for (_, path) in check.dear.iter().take(4) {
-            let detail = "contributed to estimated rule & messageExpression cost total exceeding cost limit for entire OpenAPIv3 schema";
+            let detail = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
             check.errors.forbidden(path, detail);
         }
-        let what = "x-kubernetes-validations estimated rule & messageExpression cost total for entire OpenAPIv3 schema";
+        let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
         check.errors.forbidden(path, &too_dear(what, check.total, TOTAL_LIMIT));
     }
     if check.errors.0.len() == before {
@@ -101,9 +101,9 @@ fn texts(errors: &mut FieldErrors, path: &Path, schema: &Value) {
         if source.is_empty() {
             errors.required(&path.child("rule"), "rule is not specified");
         } else if !message.is_empty() && message.trim().is_empty() {
-            errors.invalid(&path.child("message"), message, "message must be non-empty if specified");
+            errors.invalid(&path.child("message"), message, "must be non-empty if specified");
         } else if breaks(message) {
-            errors.invalid(&path.child("message"), message, "message must not contain line breaks");
+            errors.invalid(&path.child("message"), message, "must not contain line breaks");
         } else if breaks(source) && message.trim().is_empty() {
             errors.required(&path.child("message"), "message must be specified if rule contains line breaks");
         }
@@ -116,7 +116,7 @@ fn texts(errors: &mut FieldErrors, path: &Path, schema: &Value) {
         }
         let below = text(rule, "fieldPath");
         if let Err(cause) = field_path::parse(below).and_then(|steps| field_path::resolve(&steps, schema)) {
-            errors.invalid(&path.child("fieldPath"), below, &format!("fieldPath must be a valid path: {cause}"));
+            errors.invalid(&path.child("fieldPath"), below, &format!("must be a valid path: {cause}"));
         }
     }
     for (path, _, schema) in inner(path, schema) {
@@ -163,7 +163,7 @@ impl<'s> Check<'_, 's> {
             let is_lost = limit == "maxItems" && schema.get("x-kubernetes-list-type").and_then(Value::as_str) != Some("map");
             let inside = Place {
                 count: place.count.zip(times).map(|(count, times)| count.saturating_mul(times)),
-                lost_in: place.lost_in.clone().or_else(|| is_lost.then(|| path.clone())),
+                lost_in: place.lost_in.clone().or_else(|| is_lost.then(|| place.path.clone())),
                 is_in_map: place.is_in_map || (name.is_none() && limit == "maxProperties"),
                 path,
             };
@@ -194,7 +194,7 @@ impl<'s> Check<'_, 's> {
             Ok(program) if !matches!(program.ty(), Type::String) => {
                 self.errors.invalid(&path, rule, "messageExpression must evaluate to a string");
             }
-            Ok(program) => self.pay(&path, "estimated messageExpression cost", &program, count),
+            Ok(program) => self.pay(&path, "estimated messageExpression cost", &program, 1),
         }
     }
 

@@ -95,10 +95,10 @@ fn definitions_are_checked() {
     for (rule, expected) in [
         (json!({"rule": "self.replicas > 0"}), ""),
         (json!({"rule": " "}), "rule: Required value: rule is not specified"),
-        (json!({"rule": "true\n", "message": "a\nb"}), r#"message: Invalid value: "a\nb": message must not contain line breaks"#),
+        (json!({"rule": "true\n", "message": "a\nb"}), r#"message: Invalid value: "a\nb": must not contain line breaks"#),
         (json!({"rule": "true", "reason": "Bad"}), r#"reason: Unsupported value: "Bad": supported values: "FieldValueRequired""#),
-        (json!({"rule": "true", "fieldPath": ".no"}), "fieldPath must be a valid path: does not refer to a valid field"),
-        (json!({"rule": "true", "fieldPath": "no"}), "fieldPath must be a valid path: expected [ or . but got: no"),
+        (json!({"rule": "true", "fieldPath": ".no"}), "must be a valid path: does not refer to a valid field"),
+        (json!({"rule": "true", "fieldPath": "no"}), "must be a valid path: expected [ or . but got: no"),
         (
             json!({"rule": "self.replica > 0"}),
             "compilation failed: ERROR: <input>:1:5: undefined field 'replica'\n | self.replica > 0\n | ....^",
@@ -133,7 +133,7 @@ fn what_could_cost_too_much_is_refused() {
     );
     assert!(
         list(json!(10), "self == oldSelf")
-            .contains("oldSelf cannot be used on the uncorrelatable portion of the schema within schema.properties[l].items")
+            .contains("oldSelf cannot be used on the uncorrelatable portion of the schema within schema.properties[l]")
     );
     let text = json!({"type": "object", "properties": {"s": {"type": "string", "x-kubernetes-validations": [{"rule": "self.matches('^[a-z]+$')"}]}}});
     assert_eq!(written(&text), [""; 0], "one text without a limit is no danger");
@@ -162,4 +162,46 @@ fn reserved_words_name_fields_unescaped_too() {
         assert!(applied(&schema, spec, None).concat().contains("failed rule"));
     }
     assert!(written(&self::schema(json!([{"rule": "self.package > 0"}]))).concat().contains("undefined field 'package'"));
+}
+
+#[test]
+fn estimates_are_no_higher_than_upstreams() {
+    let text = |max: u64| json!({"type": "string", "maxLength": max});
+    let object = json!({"type": "object", "properties": {
+        "s": text(50), "u": {"type": "string"}, "b": {"type": "boolean"}, "l": {"type": "array", "maxItems": 7, "items": text(25)},
+        "any": {"x-kubernetes-int-or-string": true}, "short": {"x-kubernetes-int-or-string": true, "maxLength": 20}}});
+    let list = json!({"type": "array", "maxItems": 8, "items": {"type": "string"}});
+    for (schema, source, upstream) in [
+        (&object, "self.s.split('/')[0].matches('^[a-z]+$')", 45),
+        (&object, "self.s.split(',').all(x, x.matches('^[a-z]+$'))", 1243),
+        (&object, "self.s in self.s.split(',', 3)", 47),
+        (&object, "(self.l + self.l).all(x, x.matches('^[a-z]+$'))", 90),
+        (&object, "(self.b ? self.l : []).all(x, x.matches('^[a-z]+$'))", 55),
+        (&object, "self.s in dyn(self.l)", 12),
+        (&object, "self.short.matches('^[a-z]+$')", 20),
+        (&object, "self.any + 1 > 1", 4),
+        (&object, "isURL(self.u)", 3),
+        (&object, "self == oldSelf", 2),
+        (&text(100), "isIP(self.split('/')[0])", 122),
+        (&list, "self.filter(a, true).all(a, a.matches('a+'))", 157),
+    ] {
+        let estimate = env(&types::of(schema, false).unwrap().value, &Value::Null).compile(source).unwrap().estimate();
+        assert!(estimate <= upstream, "{source}: {estimate}");
+    }
+    let mut items = text(1000);
+    items[RULES] = json!([{"rule": "false", "messageExpression": "self + self"}]);
+    assert_eq!(written(&json!({"type": "object", "properties": {"l": {"type": "array", "items": items}}})), [""; 0]);
+}
+
+#[test]
+fn rules_see_values_as_upstreams_do() {
+    let schema = |rule: &str| {
+        json!({"type": "object", "properties": {"spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": true,
+            "x-kubernetes-validations": [{"rule": rule}],
+            "properties": {"n": {"type": "string", "nullable": true}, "d": {"type": "string", "format": "duration"}}}}})
+    };
+    assert_eq!(applied(&schema("!has(self.n) && self.d == duration('48h')"), json!({"n": null, "d": "2d"}), None), [""; 0]);
+    let stays = schema("self == oldSelf");
+    assert_eq!(applied(&stays, json!({"free": 1, "d": "1h"}), Some(json!({"free": 1, "d": "60m"}))), [""; 0]);
+    assert_eq!(applied(&stays, json!({"free": 2}), Some(json!({"free": 1}))).len(), 1);
 }

@@ -23,7 +23,7 @@ pub fn escaped(name: &str) -> Option<String> {
     Some(name.replace('.', "__dot__").replace('-', "__dash__").replace('/', "__slash__"))
 }
 
-/// A type with the fewest bytes that its values have in JSON.
+/// A type with the fewest bytes that its values have in JSON. To upstream's estimate, objects, numbers and flags have no size.
 pub struct Declared {
     pub value: Bounded,
     pub least: u64,
@@ -40,12 +40,12 @@ fn limit(schema: &Value, name: &str) -> Option<u64> {
 /// `None`: expressions cannot see such values. `is_root`: what every object has is there too.
 pub fn of(schema: &Value, is_root: bool) -> Option<Declared> {
     if flag(schema, "x-kubernetes-int-or-string") {
-        return declared(Type::Dyn, REQUEST - 2, 1);
+        return declared(Type::Dyn, limit(schema, "maxLength").map_or(REQUEST - 2, |max| max.saturating_mul(4)), 1);
     }
     match schema.get("type").and_then(Value::as_str)? {
-        "boolean" => declared(Type::Bool, 1, 4),
-        "number" => declared(Type::Double, 1, 1),
-        "integer" => declared(Type::Int, 1, 1),
+        "boolean" => declared(Type::Bool, 0, 4),
+        "number" => declared(Type::Double, 0, 1),
+        "integer" => declared(Type::Int, 0, 1),
         "string" => text(schema),
         "array" => {
             let items = inner(schema.get("items")?)?;
@@ -113,21 +113,17 @@ fn object(schema: &Value, is_root: bool) -> Option<Declared> {
     }
     if is_root && !names_itself(schema) {
         let text = |name: &str| (name.to_owned(), Field { json: name.to_owned(), value: Bounded { ty: Type::String, max: REQUEST - 2 } });
-        let metadata = Type::object("object", [text("name"), text("generateName")]);
+        let metadata = Type::of_schema([text("name"), text("generateName")]);
         fields.extend([text("apiVersion"), text("kind")]);
-        fields.push(("metadata".into(), Field { json: "metadata".into(), value: metadata.into() }));
+        fields.push(("metadata".into(), Field { json: "metadata".into(), value: Bounded { ty: metadata, max: 0 } }));
     }
-    declared(Type::object("object", fields), fields_of(schema), least)
+    declared(Type::of_schema(fields), 0, least)
 }
 
 /// Whether the schema declares all that every object has: then its own limits count, and its own fields of metadata.
 fn names_itself(schema: &Value) -> bool {
     let (fields, metadata) = (&schema["properties"], &schema["properties"]["metadata"]["properties"]);
     [&fields["apiVersion"], &fields["kind"], &metadata["name"], &metadata["generateName"]].iter().all(|field| field["type"] == "string")
-}
-
-fn fields_of(schema: &Value) -> u64 {
-    schema.get("properties").and_then(Value::as_object).map_or(0, |fields| fields.len() as u64)
 }
 
 /// How often such a value can be in one request, if no list or map around it says so.

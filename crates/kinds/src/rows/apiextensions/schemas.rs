@@ -1,5 +1,6 @@
 //! Rules on the schema of a definition's version, beside those on its structure (apiextensions/validation: ValidateCustomResourceDefinitionOpenAPISchema).
 
+use api::field::FieldErrorKind;
 use api::{FieldErrors, Path};
 use serde_json::Value;
 
@@ -114,7 +115,9 @@ fn unsupported(errors: &mut FieldErrors, path: &Path, schema: &Value) {
         Some(type_) => one_of_present(errors, &path.child("type"), Some(type_), TYPES),
     }
     for field in ["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"] {
-        if schema.get(field).is_some() {
+        let may_be_empty = matches!(field, "id" | "patternProperties" | "definitions");
+        let is_empty = |value: &Value| value == "" || value.as_object().is_some_and(|fields| fields.is_empty());
+        if schema.get(field).is_some_and(|value| !(may_be_empty && is_empty(value))) {
             errors.forbidden(&path.child(field), &format!("{field} is not supported"));
         }
     }
@@ -204,9 +207,13 @@ fn defaults(errors: &mut FieldErrors, path: &Path, schema: &Value) {
         if pruned != *default {
             errors.invalid(&path, default, "must not have unknown fields");
         }
-        validate::validate(&path, default, schema, errors);
+        let mut found = FieldErrors::default();
+        validate::validate(&path, default, schema, &mut found);
+        errors.0.extend(found.0.into_iter().filter(|error| error.kind != FieldErrorKind::Duplicate));
     }
-    for (path, inner) in inner(path, schema) {
+    // Upstream tries none below the values of a map, and looks for no duplicates.
+    let values = path.child("additionalProperties");
+    for (path, inner) in inner(path, schema).into_iter().filter(|(path, _)| *path != values) {
         defaults(errors, &path, inner);
     }
 }

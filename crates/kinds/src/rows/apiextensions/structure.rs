@@ -3,7 +3,7 @@
 
 use api::{FieldErrors, Path};
 use base::Order;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::custom::structure::flag;
 
@@ -129,7 +129,7 @@ fn alternatives(errors: &mut FieldErrors, path: &Path, schema: &Value, skips_any
     if schema["not"].is_object() {
         alternative(errors, &path.child("not"), &schema["not"], false);
     }
-    if let Err(error) = cel::pattern::compile(text(schema, "pattern")) {
+    if let Err(error) = cel::pattern::of_schema(text(schema, "pattern")) {
         let detail = format!("must be a valid regular expression, but isn't: {error}");
         errors.invalid(&path.child("pattern"), text(schema, "pattern"), &detail);
     }
@@ -176,9 +176,8 @@ fn alternative(errors: &mut FieldErrors, path: &Path, schema: &Value, skips_any:
 
 type Place<'a> = (&'a Path, &'a Value);
 
-/// Fields that an alternative talks about must be there outside of it, and so in all of the structure.
+/// Fields that an alternative talks about must be there outside of it. Upstream asks that of the root's alternatives alone.
 fn alternatives_are_known(errors: &mut FieldErrors, structure: Place<'_>, rules: Place<'_>) {
-    let (path, schema) = structure;
     for name in ["anyOf", "allOf", "oneOf"] {
         for (index, inner) in rules.1[name].as_array().into_iter().flatten().enumerate() {
             is_known(errors, structure, (&rules.0.child(name).index(index), inner));
@@ -186,18 +185,6 @@ fn alternatives_are_known(errors: &mut FieldErrors, structure: Place<'_>, rules:
     }
     if rules.1["not"].is_object() {
         is_known(errors, structure, (&rules.0.child("not"), &rules.1["not"]));
-    }
-    if !std::ptr::eq(schema, rules.1) {
-        return;
-    }
-    let none = Map::new();
-    for (name, inner) in schema["properties"].as_object().unwrap_or(&none) {
-        let path = path.child("properties").key(name);
-        alternatives_are_known(errors, (&path, inner), (&path, inner));
-    }
-    for name in ["items", "additionalProperties"].iter().filter(|name| schema[**name].is_object()) {
-        let path = path.child(name);
-        alternatives_are_known(errors, (&path, &schema[*name]), (&path, &schema[*name]));
     }
 }
 

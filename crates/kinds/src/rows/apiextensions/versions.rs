@@ -48,10 +48,11 @@ pub fn check(errors: &mut FieldErrors, path: &Path, spec: &CustomResourceDefinit
 fn version(errors: &mut FieldErrors, path: &Path, (index, version): (usize, &CustomResourceDefinitionVersion), same: &Same) {
     let subresources = version.subresources.as_ref();
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()).map(shown);
-    let Some(schema) = schema else {
+    let Some(mut schema) = schema else {
         errors.required(&path.child("versions").index(index).child("schema").child("openAPIV3Schema"), "schemas are required");
         return;
     };
+    crate::custom::structure::make_whole(&mut schema);
     if index == 0 || !same.schema {
         let has_status = subresources.is_some_and(|subresources| subresources.status.is_some());
         schemas::check(errors, &place(path, index, same.schema, "validation", "schema"), &schema, has_status);
