@@ -19,7 +19,8 @@ use tower::{BoxError, Service, ServiceBuilder, ServiceExt};
 use crate::limit::TokenBucket;
 use crate::metrics;
 use crate::patience::Patient;
-use crate::servers::Dialer;
+use crate::proxy::Proxy;
+use crate::servers::{Dialer, Way};
 
 /// client-go pings a connection that has been silent for so long, and closes it when the answer takes longer than this. It speaks HTTP/2; here TCP does it.
 const READ_IDLE: Duration = Duration::from_secs(30);
@@ -81,19 +82,40 @@ pub fn config_of(cluster: &Value, user: &Value) -> BoxFuture<'static, Result<Con
 
 /// Connects as `config` says. Must be called within a Tokio runtime.
 pub fn from_config(config: Config, user_agent: &str, qps: Option<f32>) -> Result<Client, ConnectError> {
-    by(Dialer { tcp: tcp(), only: None }, config, user_agent, qps)
+    by(Dialer { tcp: tcp(), way: Way::Any }, config, user_agent, qps)
+}
+
+/// The same through a proxy, if there is one. `config.proxy_url` never counts: kube fills it from `HTTPS_PROXY` whatever `NO_PROXY` says, and nodes
+/// have that variable for the sake of their images.
+pub fn through(proxy: Option<Proxy>, mut config: Config, user_agent: &str) -> Result<Client, ConnectError> {
+    let Some(proxy) = proxy else { return from_config(config, user_agent, None) };
+    if let Some(login) = proxy.authorization().filter(|_| proxy.forwards(&config.cluster_url)) {
+        config.headers.push((header::PROXY_AUTHORIZATION, login.clone()));
+    }
+    choose_ring();
+    // As in Go, a proxy with TLS is trusted by the same authorities as the server.
+    let connector = crate::trust::connector(&config, tcp()).map_err(|cause| unusable(&config, cause))?;
+    by(Dialer { tcp: tcp(), way: Way::Through(Arc::new((proxy, connector))) }, config, user_agent, None)
 }
 
 /// Connects to the server at `address` (`host:port`) and no other of the cluster.
 pub fn pinned(config: Config, address: String) -> Result<Client, ConnectError> {
-    by(Dialer { tcp: tcp(), only: Some(address) }, config, "oxikube", None)
+    by(Dialer { tcp: tcp(), way: Way::Only(address) }, config, "oxikube", None)
+}
+
+fn choose_ring() {
+    // Another part of the process may have chosen it before: it is the same one.
+    let _already_chosen = rustls::crypto::ring::default_provider().install_default();
+}
+
+fn unusable(config: &Config, cause: kube::Error) -> ConnectError {
+    ConnectError::Credentials { path: config.cluster_url.to_string(), cause: Box::new(cause) }
 }
 
 fn by(dialer: Dialer, config: Config, user_agent: &str, qps: Option<f32>) -> Result<Client, ConnectError> {
-    // Another part of the process may have chosen it before: it is the same one.
-    let _already_chosen = rustls::crypto::ring::default_provider().install_default();
+    choose_ring();
     let agent = HeaderValue::from_str(user_agent).map_err(|_| ConnectError::UserAgent(user_agent.to_owned()))?;
-    let credentials = |cause| ConnectError::Credentials { path: config.cluster_url.to_string(), cause: Box::new(cause) };
+    let credentials = |cause| unusable(&config, cause);
 
     // HTTP/1.1: a connection per watch. One HTTP/2 connection would run into the server's limit of streams and needs another one for upgrades.
     let https = crate::trust::connector(&config, dialer).map_err(credentials)?;

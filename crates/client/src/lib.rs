@@ -13,6 +13,7 @@ pub mod limit;
 pub mod meta;
 pub mod metrics;
 pub mod patience;
+pub mod proxy;
 pub mod queue;
 pub mod recorder;
 pub mod script;
@@ -21,7 +22,7 @@ mod trust;
 pub mod watch;
 
 pub use api::Api;
-pub use connect::{ConnectError, Executor, InProcessUser, config, config_of, from_config, from_kubeconfig, in_process};
+pub use connect::{ConnectError, Executor, InProcessUser, config, config_of, from_config, from_kubeconfig, in_process, through};
 pub use informer::{Common, Delta, Informer, Informers, Subscription};
 pub use kube::{self, Client, Resource, ResourceExt};
 pub use leader::{LeaderElector, LeaderOptions};

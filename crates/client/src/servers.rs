@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http::{Request, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use kube::{Client, Config};
@@ -23,6 +24,7 @@ use tokio::sync::oneshot;
 use tower::{BoxError, Service, ServiceExt};
 
 use crate::connect::{ConnectError, pinned};
+use crate::proxy::Proxy;
 
 /// The next server is tried when one does not take a connection within this time.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -135,22 +137,34 @@ async fn settle<F: Future<Output = bool>>(url: &str, is_ready: impl Fn(String) -
 #[derive(Clone)]
 pub struct Dialer {
     pub tcp: HttpConnector,
+    pub way: Way,
+}
+
+#[derive(Clone)]
+pub enum Way {
+    Any,
     /// The one server (`host:port`) to connect to, whatever the URL names.
-    pub only: Option<String>,
+    Only(String),
+    /// A proxy, and what connects to it.
+    Through(Arc<(Proxy, HttpsConnector<HttpConnector>)>),
 }
 
 type Tcp = TokioIo<TcpStream>;
+/// It has TLS of its own only where a proxy wants that.
+pub(crate) type Link = MaybeHttpsStream<Tcp>;
 
 /// Ends when its server is left for another one.
 pub struct Stream {
-    tcp: Tcp,
+    link: Link,
+    /// The other end is a proxy that takes requests with whole URLs.
+    is_forwarded: bool,
     left: Option<oneshot::Receiver<()>>,
     is_left: bool,
 }
 
 impl From<Tcp> for Stream {
     fn from(tcp: Tcp) -> Self {
-        Self { tcp, left: None, is_left: false }
+        Self { link: Link::Http(tcp), is_forwarded: false, left: None, is_left: false }
     }
 }
 
@@ -162,35 +176,35 @@ impl Read for Stream {
         if self.is_left {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "another API server is used from now on")));
         }
-        Pin::new(&mut self.tcp).poll_read(context, buffer)
+        Pin::new(&mut self.link).poll_read(context, buffer)
     }
 }
 
 impl Write for Stream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.tcp).poll_write(context, bytes)
+        Pin::new(&mut self.link).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_flush(context)
+        Pin::new(&mut self.link).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_shutdown(context)
+        Pin::new(&mut self.link).poll_shutdown(context)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.tcp.is_write_vectored()
+        self.link.is_write_vectored()
     }
 
     fn poll_write_vectored(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.tcp).poll_write_vectored(context, bytes)
+        Pin::new(&mut self.link).poll_write_vectored(context, bytes)
     }
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        self.tcp.connected()
+        self.link.connected().proxy(self.is_forwarded)
     }
 }
 
@@ -204,12 +218,17 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (tcp, only) = (self.tcp.clone(), self.only.clone());
+        let Self { tcp, way } = self.clone();
         Box::pin(async move {
-            match (only, of(&uri.to_string())) {
-                (Some(address), _) => Ok(tcp.oneshot(at(&uri, &address)?).await?.into()),
-                (None, Some(servers)) => servers.connect(tcp, &uri).await,
-                (None, None) => Ok(tcp.oneshot(uri).await?.into()),
+            match (way, of(&uri.to_string())) {
+                (Way::Through(through), _) => {
+                    let (proxy, connector) = &*through;
+                    let link = Box::pin(proxy.connect(connector.clone(), &uri)).await?;
+                    Ok(Stream { link, is_forwarded: proxy.forwards(&uri), left: None, is_left: false })
+                }
+                (Way::Only(address), _) => Ok(tcp.oneshot(at(&uri, &address)?).await?.into()),
+                (Way::Any, Some(servers)) => servers.connect(tcp, &uri).await,
+                (Way::Any, None) => Ok(tcp.oneshot(uri).await?.into()),
             }
         })
     }
@@ -246,7 +265,7 @@ impl Servers {
         let mut open = self.open.lock();
         open.retain(|(_, sender)| !sender.is_closed());
         open.push((address.to_owned(), sender));
-        Stream { tcp, left: Some(left), is_left: false }
+        Stream { left: Some(left), ..tcp.into() }
     }
 
     fn prefer(&self, address: &str) {
@@ -270,11 +289,12 @@ mod tests {
     use super::*;
 
     async fn connect(url: &str) -> Stream {
-        Dialer { tcp: HttpConnector::new(), only: None }.oneshot(url.parse().unwrap()).await.unwrap()
+        Dialer { tcp: HttpConnector::new(), way: Way::Any }.oneshot(url.parse().unwrap()).await.unwrap()
     }
 
     fn met(stream: &Stream) -> String {
-        stream.tcp.inner().peer_addr().unwrap().to_string()
+        let Link::Http(tcp) = &stream.link else { panic!("there is no proxy") };
+        tcp.inner().peer_addr().unwrap().to_string()
     }
 
     fn listeners() -> ([TcpListener; 2], [String; 2]) {

@@ -24,6 +24,7 @@ mod pauses;
 mod pods;
 mod ports;
 mod preferences;
+mod proxies;
 mod remote;
 mod resources;
 mod select;

@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
+use client::proxy::Proxy;
 use serde_json::{Value, json};
 
 use super::{Files, Section};
 use crate::fields::Fields;
 use crate::flags::Given;
 use crate::output::open_error;
+use crate::proxies;
 
 /// `cluster` and `user` have the fields of a kubeconfig's, none of them empty.
 #[derive(Debug)]
@@ -16,6 +18,7 @@ pub struct Access {
     pub cluster: Value,
     pub user: Value,
     pub namespace: String,
+    pub proxy: Option<Proxy>,
 }
 
 /// What a program in a pod knows of its cluster.
@@ -106,7 +109,8 @@ impl Access {
         // To the rest of the program an empty namespace means all of them.
         let namespace = [given.text("namespace"), context.text("namespace")].into_iter().find(|name| !name.is_empty());
         let namespace = namespace.or(pod.and_then(|pod| pod.namespace.as_deref())).unwrap_or("default").to_owned();
-        let mut access = Self { cluster, user, namespace };
+        let proxy = cluster["proxy-url"].as_str().map(|url| proxies::named(url, cluster_name)).transpose()?;
+        let mut access = Self { cluster, user, namespace, proxy };
         access.settle(cluster_name, user_name)?;
         Ok(access)
     }

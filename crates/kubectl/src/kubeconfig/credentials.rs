@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     async fn take(user: Value) -> Result<(Credentials, Value), String> {
-        let mut access = Access { cluster: json!({"server": "https://a"}), user, namespace: String::new() };
+        let mut access = Access { cluster: json!({"server": "https://a"}), user, namespace: String::new(), proxy: None };
         let credentials = Credentials::take(&mut access).await.map_err(|error| error.to_string())?;
         Ok((credentials, access.user))
     }
