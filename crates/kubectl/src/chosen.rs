@@ -136,16 +136,9 @@ fn check_alone(given: &Given) -> Result<()> {
     Ok(())
 }
 
-/// What files, arguments and the selector point to. A kind without a name means all of its objects only if `all`, or if a selector is given.
-pub async fn objects(session: &Session, given: &Given, arguments: &[String], selector: &str, all: bool) -> Result<Chosen> {
+/// What arguments and the selector point to. A kind without a name means all of its objects only if `all`, or if a selector is given.
+pub async fn objects(session: &Session, arguments: &[String], selector: &str, all: bool) -> Result<Chosen> {
     let mut chosen = Chosen::default();
-    if files::are_given(given) {
-        if !arguments.is_empty() {
-            return Err(anyhow!("when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"));
-        }
-        from_files(session, given, &mut chosen).await?;
-        return Ok(chosen);
-    }
     if arguments.is_empty() {
         return Err(anyhow!(NOTHING));
     }

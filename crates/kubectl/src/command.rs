@@ -44,6 +44,8 @@ pub enum Completes {
     Words(&'static [&'static str]),
     /// A kind, then names; or kinds with names.
     Objects,
+    /// The same where only these kinds make sense.
+    Kinds(&'static [&'static str]),
     /// Names of the first kind, or others with their kind: `web`, `deployments/web`.
     Names(&'static [&'static str]),
     /// Entries of the kubeconfig.
@@ -140,7 +142,10 @@ pub async fn dispatch(words: Vec<String>) -> Result<()> {
         return Ok(());
     }
     let flags = command.own_flags().chain(session::FLAGS).collect();
-    let given = Given::read(&rest, flags).map_err(|error| Misuse(format!("{error}\nSee '{name} --help' for usage.")))?;
+    let given = Given::read(&rest, flags).map_err(|error| {
+        let error = Misuse(format!("{error}\nSee '{name} --help' for usage.")).into();
+        if command.name == "diff" { crate::commands::diff::trouble(error) } else { error }
+    })?;
     let Some(run) = command.run else {
         if let Some(flag) = words.first().filter(|word| path.len() == 1 && word.starts_with('-') && !given.arguments.is_empty()) {
             eprintln!("Error: flags cannot be placed before plugin name: {flag}");
@@ -268,5 +273,11 @@ mod tests {
             assert_eq!(find(as_help(words(line))).1.name, "get", "{line}");
         }
         assert_eq!((distance("get", "gte"), distance("apply", "aply")), (2, 1));
+    }
+
+    #[tokio::test]
+    async fn a_wrong_flag_is_no_difference() {
+        let error = dispatch(["diff", "--kuberc=/dev/null", "--nope"].map(str::to_owned).into()).await.unwrap_err();
+        assert!(matches!(error.downcast_ref(), Some(Ended(2))), "{error}");
     }
 }

@@ -179,7 +179,7 @@ impl Documents {
     /// Adds the objects of a text. What follows a document that cannot be read is not looked at, as it may be part of it.
     pub fn add(&mut self, text: &[u8], source: &str, strictness: Strictness) {
         let yaml = if strictness == Strictness::Kustomized { Yaml::New } else { Yaml::Old };
-        for value in parse::values(from_utf16(text).as_ref().map_or(text, String::as_bytes), yaml) {
+        for value in parse::values(text, yaml) {
             let value = match value {
                 Ok(value) => value,
                 Err(error) => return self.errors.push(anyhow!("error parsing {source}: {error}")),
@@ -231,16 +231,6 @@ impl Documents {
         }
         Ok(())
     }
-}
-
-/// What Windows PowerShell writes to files, which begins with a mark.
-fn from_utf16(text: &[u8]) -> Option<String> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return None,
-    };
-    String::from_utf16(&rest.as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect::<Vec<_>>()).ok()
 }
 
 /// What Go's types cannot hold: an object whose namespace is no text must not end up in another one.

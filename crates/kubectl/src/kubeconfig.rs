@@ -220,7 +220,7 @@ impl File {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed(open_error(&path.display().to_string(), &error))),
         };
-        let mut content = parse::one(&as_utf8(text.as_deref().unwrap_or_default()), Yaml::Old).map_err(failed)?;
+        let mut content = parse::one(text.as_deref().unwrap_or_default(), Yaml::Old).map_err(failed)?;
         types::check(&content).map_err(failed)?;
         if content.is_null() {
             content = json!({});
@@ -292,16 +292,6 @@ impl File {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         std::io::Write::write_all(&mut options.open(&self.path)?, yaml::text(&normal(&self.content)).as_bytes())
     }
-}
-
-/// The shells of Windows write UTF-16.
-fn as_utf8(text: &[u8]) -> Vec<u8> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return text.to_vec(),
-    };
-    String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).into_bytes()
 }
 
 /// As upstream writes kubeconfigs: entries in order, and `null` for a list without any.

@@ -17,11 +17,19 @@ pub fn configuration(object: &Value) -> String {
         }
         annotations.as_object_mut().map(|annotations| annotations.remove(ANNOTATION));
     }
+    fill_annotations(&mut object);
     json::compact(&object) + "\n"
+}
+
+/// One without a value is empty; anywhere else null takes a field away.
+fn fill_annotations(object: &mut Value) {
+    let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
+    annotations.into_iter().flatten().filter(|(_, value)| value.is_null()).for_each(|(_, value)| *value = "".into());
 }
 
 /// Puts the object's own configuration into it.
 pub fn annotate(object: &mut Value) {
+    fill_annotations(object);
     let text = configuration(object);
     set(object, text);
 }
@@ -70,5 +78,10 @@ mod tests {
         annotate(&mut object);
         assert_eq!(text(&object), Some(format!("{expected}\n").as_str()));
         assert_eq!(original(&object).unwrap()["data"]["b"], "<x> & y");
+    }
+
+    #[test]
+    fn an_annotation_without_a_value_is_empty() {
+        assert_eq!(configuration(&json!({"metadata": {"annotations": {"a": null}}})), "{\"metadata\":{\"annotations\":{\"a\":\"\"}}}\n");
     }
 }

@@ -152,7 +152,7 @@ pub async fn pick(call: &Call, wanted: Wanted<'_>) -> Result<Picked> {
 /// The same for commands that only need kinds and objects.
 pub async fn found(call: &Call, wanted: Wanted<'_>) -> Result<Chosen> {
     if !files::are_given(&call.given) {
-        return chosen::objects(call.session().await?, &call.given, wanted.arguments, wanted.selector, wanted.all).await;
+        return chosen::objects(call.session().await?, wanted.arguments, wanted.selector, wanted.all).await;
     }
     let Picked { items, errors } = pick(call, wanted).await?;
     Ok(Chosen { found: items.into_iter().map(|item| Found { resource: item.resource, object: item.object }).collect(), errors })

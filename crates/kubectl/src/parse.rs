@@ -41,9 +41,20 @@ fn complaint(words: &str, line: u64) -> String {
 
 const CONVERTING: &str = "error converting YAML to JSON: ";
 
+/// What Windows PowerShell writes to files, which begins with a mark.
+fn from_utf16(text: &[u8]) -> Option<String> {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return None,
+    };
+    String::from_utf16(&rest.as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect::<Vec<_>>()).ok()
+}
+
 /// The documents of a text that is YAML or JSON, without the empty ones.
 pub fn values(text: &[u8], yaml: Yaml) -> Vec<Result<Value, String>> {
-    let text = text.strip_prefix(BOM).unwrap_or(text);
+    let wide = from_utf16(text);
+    let text = wide.as_ref().map_or(text.strip_prefix(BOM).unwrap_or(text), String::as_bytes);
     if text.trim_ascii_start().starts_with(b"{") {
         // JSON is read faster as such, and as Go does it, which puts a mark where bytes are not UTF-8. What only looks like JSON is YAML.
         let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&String::from_utf8_lossy(text)).into_iter().collect();

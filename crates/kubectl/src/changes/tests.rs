@@ -106,3 +106,10 @@ async fn the_namespace_that_is_named_is_pruned() {
     let (_, writes) = sent(line, "{apiVersion: v1, kind: Node, metadata: {name: x}}", &answers).await;
     assert!(writes[1].starts_with("DELETE /api/v1/namespaces/a/pods/p "), "{writes:?}");
 }
+
+#[tokio::test]
+async fn scaling_ends_at_the_first_failure() {
+    let file = format!("{}{}", deployment("a"), deployment("b"));
+    let (error, writes) = sent("scale -f FILE --replicas=0", &file, &[status(404, "NotFound"), deployment("b")]).await;
+    assert!(!error.is_empty() && writes.len() == 1, "{error} {writes:?}");
+}

@@ -5,8 +5,9 @@ use serde_json::Value;
 use stream::translate::Command as Streams;
 
 use crate::chosen;
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
 use crate::commands::exec::{SESSION, check_running};
+use crate::complete;
 use crate::fields::Fields;
 use crate::output::say;
 use crate::pods;
@@ -19,7 +20,7 @@ pub static ATTACH: Command = Command {
     examples: "# See what a pod prints from now on\nkubectl attach web-0\n\n# Talk to its shell\nkubectl attach -it web-0 -c app",
     usage: "(POD | TYPE/NAME) -c CONTAINER",
     flags: &[SESSION, &[DETACH_KEYS]],
-    completes: Completes::Names(&["pods"]),
+    completes: complete::PODS,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

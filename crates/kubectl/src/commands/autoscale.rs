@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use crate::changes::{self, DRY_RUN, DryRun};
 use crate::chosen::Found;
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::failure::together;
 use crate::flags::{Flag, Given};
 use crate::objects::{self, Wanted};
@@ -20,7 +21,7 @@ pub static AUTOSCALE: Command = Command {
     examples: "# Between 2 and 10 pods, which use 80 % of the CPU that they request\nkubectl autoscale deployment web --min=2 --max=10 --cpu=80%",
     usage: "(-f FILENAME | TYPE NAME | TYPE/NAME) [--min=MINPODS] --max=MAXPODS [--cpu=CPU] [--memory=MEMORY]",
     flags: &[FLAGS, files::FLAGS, output::FLAGS],
-    completes: Completes::Objects,
+    completes: complete::SCALED,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -44,15 +44,16 @@ pub static DIFF: Command = Command {
 };
 
 async fn run(call: Call) -> Result<()> {
-    // A code of 1 says that there are differences, and nothing else.
-    compare(&call).await.map_err(|error| {
-        if error.is::<Ended>() {
-            return error;
-        }
-        let text = words(&error);
-        eprintln!("{}", text.trim_end());
-        Ended(2).into()
-    })
+    compare(&call).await.map_err(trouble)
+}
+
+/// A code of 1 says that there are differences, and nothing else.
+pub fn trouble(error: anyhow::Error) -> anyhow::Error {
+    if error.is::<Ended>() {
+        return error;
+    }
+    eprintln!("{}", words(&error).trim_end());
+    Ended(2).into()
 }
 
 async fn compare(call: &Call) -> Result<()> {

@@ -49,8 +49,10 @@ async fn run(call: Call) -> Result<()> {
         if name.contains('/') {
             return Err(anyhow!("arguments in resource/name form may not have more than one slash"));
         }
-        let kind = &session.resources().await?.find(kind)?.kind;
-        query.push(format!("fieldSelector={}", encoded(&format!("involvedObject.kind={kind},involvedObject.name={name}"))));
+        let resource = session.resources().await?.find(kind)?;
+        let (kind, version) = (&resource.kind, resource.api_version());
+        let fields = format!("involvedObject.kind={kind},involvedObject.apiVersion={version},involvedObject.name={name}");
+        query.push(format!("fieldSelector={}", encoded(&fields)));
     }
     let path = if given.on("all-namespaces") {
         "/api/v1/events".into()
@@ -177,6 +179,13 @@ mod tests {
         let given = Given::read(&[], EVENTS.own_flags().collect()).unwrap();
         follow(&mut lines, &given, None).await.unwrap();
         assert_eq!(lines.next().await.unwrap().unwrap(), after);
+    }
+
+    #[tokio::test]
+    async fn kinds_of_other_groups_are_not_meant() {
+        let script = script::Script::new(crate::resources::tests::discovery().into_iter().chain(["{}".to_owned()]));
+        Call::scripted(&EVENTS, "--for pod/a", &script).await.unwrap();
+        assert!(format!("{:?}", script.requests()).contains(&encoded("involvedObject.apiVersion=v1")));
     }
 
     #[test]

@@ -5,7 +5,8 @@ use serde_json::Value;
 use stream::translate::Command as Streams;
 
 use crate::chosen::{self, Chosen};
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::failure::together;
 use crate::fields::Fields;
 use crate::flags::Flag;
@@ -18,7 +19,7 @@ pub static EXEC: Command = Command {
     examples: "# What is in a folder of a pod\nkubectl exec web-0 -- ls /tmp\n\n# A shell in one of its containers\nkubectl exec -it web-0 -c app -- sh",
     usage: "(POD | TYPE/NAME) [-c CONTAINER] [flags] -- COMMAND [args...]",
     flags: &[FLAGS, SESSION],
-    completes: Completes::Names(&["pods"]),
+    completes: complete::PODS,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -8,7 +8,8 @@ use futures::stream::FuturesUnordered;
 use serde_json::Value;
 
 use crate::chosen::{self, Found};
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::failure::is_not_found;
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
@@ -27,7 +28,7 @@ pub static LOGS: Command = Command {
     examples: "# All logs of a pod\nkubectl logs web-0 --all-containers\n\n# Go on with what the pods of an app print\nkubectl logs -f -l app=web --prefix",
     usage: USAGE,
     flags: &[FLAGS],
-    completes: Completes::Names(&["pods"]),
+    completes: complete::PODS,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

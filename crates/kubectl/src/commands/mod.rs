@@ -14,7 +14,7 @@ mod create;
 mod debug;
 mod delete;
 mod describe;
-mod diff;
+pub mod diff;
 mod drain;
 mod edit;
 mod events;

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
+use kinds::patch::json_patch;
 use serde_json::Value;
 
 use crate::changes::{DRY_RUN, DryRun, Patch, RECORD, Writer, manager, record_at, report};
@@ -130,11 +131,11 @@ fn here(item: &Item, kind: Patch, patch: &[u8]) -> Result<Value> {
     let operations: Vec<Value> = serde_json::from_slice(patch).map_err(|error| anyhow!("error decoding patch: {error}"))?;
     operations.iter().try_fold(item.object.clone(), |object, operation| {
         let path = operation["path"].as_str().unwrap_or_default();
-        patches::operate(&object, operation).map_err(|error| {
+        json_patch(&object, format!("[{operation}]").as_bytes()).map_err(|error| {
             if operation["op"] == "replace" && object.pointer(path).is_none() {
                 anyhow!("Object to be patched is missing field ({path}: missing value)")
             } else {
-                error
+                anyhow!("{error}")
             }
         })
     })
@@ -163,7 +164,7 @@ mod tests {
             (
                 Patch::Json,
                 "[{op: add, path: /data/b, value: x}, {op: test, path: /data/a, value: x}]",
-                "operation '/0' failed at path '/data/a': value did not match",
+                "testing value /data/a failed: test failed",
             ),
         ] {
             assert_eq!(patched(kind, patch).unwrap_err(), words, "{patch}");

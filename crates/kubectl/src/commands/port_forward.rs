@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 
 use crate::changes::logged;
 use crate::chosen::{self, Found};
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::fields::Fields;
 use crate::files::reason;
 use crate::flags::{Flag, number_error};
@@ -35,7 +36,7 @@ pub static PORT_FORWARD_COMMAND: Command = Command {
         Flag::list("address", "The addresses to listen on; localhost is 127.0.0.1 and ::1, of which one may be missing"),
         pods::TIMEOUT,
     ]],
-    completes: Completes::Names(&["pods"]),
+    completes: complete::PODS,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::changes::{self, DRY_RUN, DryRun, Patch};
 use crate::chosen::Found;
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::failure::{is_conflict, together};
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
@@ -23,7 +24,7 @@ pub static SCALE: Command = Command {
     examples: "# Three pods\nkubectl scale --replicas=3 deployment/web\n\n# Only if there are two now\nkubectl scale --current-replicas=2 --replicas=3 deployment/web",
     usage: "[--resource-version=version] [--current-replicas=count] --replicas=COUNT (-f FILENAME | TYPE NAME)",
     flags: &[FLAGS, files::FLAGS, output::FLAGS],
-    completes: Completes::Objects,
+    completes: complete::SCALED,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -68,7 +69,7 @@ async fn run(call: Call) -> Result<()> {
             && let Err(error) = scale(session, given, found, dry_run).await
         {
             chosen.errors.push(error);
-            continue;
+            break;
         }
         changes::record_at(&call, &found.path(), dry_run).await?;
         if ["", "apps"].contains(&found.resource.group.as_str()) && found.object["spec"].is_object() {

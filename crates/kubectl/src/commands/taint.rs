@@ -20,7 +20,7 @@ pub static TAINT: Command = Command {
     examples: "# Only for pods that tolerate it\nkubectl taint node node-1 dedicated=db:NoSchedule\n\n# For all again\nkubectl taint node node-1 dedicated-",
     usage: "NODE NAME KEY_1=VAL_1:TAINT_EFFECT_1 ... KEY_N=VAL_N:TAINT_EFFECT_N",
     flags: &[FLAGS, output::FLAGS],
-    completes: Completes::Objects,
+    completes: Completes::Kinds(&["node"]),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

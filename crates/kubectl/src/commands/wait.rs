@@ -35,6 +35,7 @@ pub static WAIT: Command = Command {
             ALL,
             ALL_NAMESPACES,
             Flag::each("for", "What to wait for: create, delete, condition=NAME[=VALUE] or jsonpath='{PATH}'[=VALUE]; can be repeated"),
+            Flag::switch("local", "Take objects only from files; it is still the server's that are waited for"),
             Flag::time("timeout", "30s", "How long to wait; 0 looks once, a negative time is a week"),
         ],
     ],
@@ -121,6 +122,9 @@ impl Condition {
 async fn run(call: Call) -> Result<()> {
     let given = &call.given;
     output::format(given)?;
+    if given.on("local") && !given.arguments.is_empty() {
+        return Err(anyhow!("you must specify resources by --filename when --local is set."));
+    }
     let conditions: Vec<Condition> = given.list("for").iter().map(|text| Condition::parse(text)).collect::<Result<_>>()?;
     if conditions.is_empty() {
         return Err(anyhow!("unrecognized condition: []"));

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
 
+use crate::chosen;
 use crate::command::{Command, Completes, find};
+use crate::fields::Fields;
 use crate::flags::{Flag, Given};
 use crate::kubeconfig::{Files, Section};
 use crate::output;
@@ -35,6 +37,12 @@ const FORMATS: &[&str] = &[
     "wide",
 ];
 
+/// Pods, and what leads to one.
+pub const PODS: Completes =
+    Completes::Names(&["pods", "daemonsets", "deployments", "jobs", "replicasets", "replicationcontrollers", "services", "statefulsets"]);
+pub const ROLLED_OUT: Completes = Completes::Kinds(&["deployment", "daemonset", "statefulset"]);
+pub const SCALED: Completes = Completes::Kinds(&["deployment", "replicaset", "replicationcontroller", "statefulset"]);
+
 /// The words that fit, and whether names of files would fit as well.
 #[derive(Default)]
 struct Offer {
@@ -60,8 +68,12 @@ pub async fn run(words: &[String], is_short: bool) -> Result<()> {
     for (word, about) in offer.words.iter().filter(|(word, _)| word.starts_with(typed)) {
         text += &if is_short || about.is_empty() { format!("{word}\n") } else { format!("{word}\t{about}\n") };
     }
-    // 4: names of files would not fit. 0: they would.
-    let (code, name) = if offer.has_files { (0, "Default") } else { (4, "NoFileComp") };
+    // 4: names of files would not fit. 0: they would. 2 more: the word goes on, as behind `deployments/`.
+    let (code, name) = match (offer.has_files, text.contains("/\n")) {
+        (true, _) => (0, "Default"),
+        (false, true) => (6, "NoSpace, ShellCompDirectiveNoFileComp"),
+        (false, false) => (4, "NoFileComp"),
+    };
     output::write(&format!("{text}:{code}\n"));
     eprintln!("Completion ended with directive: ShellCompDirective{name}");
     Ok(())
@@ -121,8 +133,17 @@ async fn value(flag: &str, given: &Given) -> Offer {
             };
             Offer::of(names.await.unwrap_or_default())
         }
+        "container" => Offer::of(containers(given).await.unwrap_or_default()),
         _ => Offer::files(),
     }
+}
+
+/// Those of the pod on the command line, or of the pods that its object makes.
+async fn containers(given: &Given) -> Result<Vec<String>> {
+    let Some(word) = given.arguments.first() else { return Ok(Vec::new()) };
+    let object = chosen::one(&Session::open(given).await?, &chosen::pods(), word).await?.object;
+    let spec = object.at(if object.has("spec.template") { "spec.template.spec" } else { "spec" });
+    Ok(spec.list("initContainers").iter().chain(spec.list("containers")).map(|container| container.text("name").to_owned()).collect())
 }
 
 fn entries(section: Section, given: &Given) -> Offer {
@@ -136,7 +157,8 @@ async fn arguments(command: &Command, given: &Given, last: &str) -> Result<Offer
         Completes::Nothing => Ok(Offer::default()),
         Completes::Words(words) => Ok(if arguments.is_empty() { Offer::of(words.iter().copied()) } else { Offer::default() }),
         Completes::Config(section) => Ok(if arguments.is_empty() { entries(section, given) } else { Offer::default() }),
-        Completes::Objects => {
+        Completes::Kinds(kinds) if arguments.is_empty() && !last.contains('/') => Ok(Offer::of(kinds.iter().copied())),
+        Completes::Objects | Completes::Kinds(_) => {
             let session = Session::open(given).await?;
             let is_paired = last.contains('/') || arguments.iter().any(|word| word.contains('/'));
             if is_paired || arguments.is_empty() {
@@ -155,7 +177,7 @@ async fn arguments(command: &Command, given: &Given, last: &str) -> Result<Offer
             let Some((first, others)) = kinds.split_first() else { return Ok(Offer::default()) };
             let found = names(&session, &resources.find(first)?.path(&session.namespace)).await?;
             let mut offer = without(found, arguments);
-            offer.words.extend(others.iter().map(|kind| (format!("{kind}/"), "")));
+            offer.words.extend(others.iter().filter(|_| arguments.is_empty()).map(|kind| (format!("{kind}/"), "")));
             Ok(offer)
         }
     }
@@ -189,4 +211,15 @@ async fn names(session: &Session, path: &str) -> Result<Vec<String>> {
     const NAMES_ONLY: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json";
     let list: Value = serde_json::from_slice(&session.send(Method::GET, path, NAMES_ONLY, "", Bytes::new()).await?)?;
     Ok(list["items"].as_array().into_iter().flatten().filter_map(|item| item["metadata"]["name"].as_str().map(str::to_owned)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_kinds_that_make_sense_are_offered() {
+        let offer = offered(&["rollout".to_owned(), "status".to_owned()], "").await;
+        assert_eq!(offer.words.iter().map(|(word, _)| word).collect::<Vec<_>>(), ["deployment", "daemonset", "statefulset"]);
+    }
 }

@@ -144,9 +144,10 @@ pub fn template(page: &mut Page, template: &Value) {
         page.put(1, "<unset>");
         return;
     }
-    page.labels(1, "Labels", template.at("metadata.labels"));
+    // Further lines are not indented, which shows where tabs stay tabs.
+    page.labels(0, "  Labels", template.at("metadata.labels"));
     if !template.pairs("metadata.annotations").is_empty() {
-        page.annotations(1, "Annotations", template.at("metadata.annotations"));
+        page.annotations(0, "  Annotations", template.at("metadata.annotations"));
     }
     let spec = template.at("spec");
     page.given(1, "Service Account", spec.at("serviceAccountName"));

@@ -3,13 +3,13 @@
 use anyhow::{Result, anyhow};
 use kinds::facts::{Field, ListType};
 use kinds::patch::DIRECTIVE;
+use kinds::patch::json_patch;
 use kinds::schema::Schema;
 use serde_json::{Map, Value};
 
 use super::fields::{PatchOptions, Selector};
 use super::resource::{Matcher, Resource, meant, restore};
 use crate::parse::{Yaml, values};
-use crate::patches;
 
 /// Applies a text that is one or more strategic patches, or a JSON patch.
 pub fn apply(text: &str, target: Option<&Selector>, options: PatchOptions, resources: &mut Vec<Resource>) -> Result<()> {
@@ -33,10 +33,8 @@ fn operations(patch: &[Value], target: &Selector, resources: &mut [Resource]) ->
         if resource.object["metadata"]["annotations"].is_null() {
             resource.object["metadata"]["annotations"] = Map::new().into();
         }
-        for operation in patch {
-            resource.object =
-                patches::operate(&resource.object, operation).map_err(|error| anyhow!("patching {}: {error}", resource.id()))?;
-        }
+        let patched = json_patch(&resource.object, &serde_json::to_vec(patch)?);
+        resource.object = patched.map_err(|error| anyhow!("patching {}: {error}", resource.id()))?;
         resource.check()?;
         resource.note();
     }

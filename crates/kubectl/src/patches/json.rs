@@ -34,7 +34,23 @@ fn part(patch: Value, takes_away: bool) -> Option<Value> {
             let fields: Map<_, _> = fields.into_iter().filter_map(|(key, value)| Some((key, part(value, takes_away)?))).collect();
             Some(Value::Object(fields)).filter(|fields| fields != &Value::Object(Map::new()))
         }
-        value => Some(value).filter(|value| value.is_null() == takes_away),
+        mut value => {
+            // A list is stored as it is sent.
+            drop_nulls(&mut value);
+            Some(value).filter(|value| value.is_null() == takes_away)
+        }
+    }
+}
+
+/// Null says that a field is to go: what is new does not have it.
+pub fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
     }
 }
 
@@ -70,5 +86,11 @@ mod tests {
         assert_eq!(towards(&original, &modified, &live), json!({"spec": {"a": 2, "b": null, "c": {}, "m": {"x": null}}}));
         assert_eq!(towards(&original, &original, &live), json!({}));
         assert_eq!(towards(&Value::Null, &original, &live), json!({}));
+    }
+
+    #[test]
+    fn items_of_lists_lose_their_nulls() {
+        let file = json!({"r": [null, {"s": null}]});
+        assert_eq!(towards(&file, &file, &json!({"r": [null, {}]})), json!({"r": [null, {}]}));
     }
 }

@@ -6,7 +6,7 @@ pub mod json;
 pub mod strategic;
 
 use anyhow::{Result, anyhow};
-use kinds::patch::{json_merge, json_patch, strategic_merge};
+use kinds::patch::{json_merge, strategic_merge};
 use serde_json::{Map, Value};
 
 use crate::changes::Patch;
@@ -69,16 +69,6 @@ pub fn apply(resource: &Resource, object: &Value, kind: Patch, patch: &Value) ->
         _ => json_merge(object, patch.to_string().as_bytes()),
     };
     patched.map_err(|error| anyhow!("{error}"))
-}
-
-/// One operation of a JSON patch. Upstream's library also replaces a field that an object does not have.
-pub fn operate(object: &Value, operation: &Value) -> Result<Value> {
-    let mut operation = operation.clone();
-    let above = operation["path"].as_str().and_then(|path| object.pointer(path.rsplit_once('/')?.0));
-    if operation["op"] == "replace" && above.is_some_and(Value::is_object) {
-        operation["op"] = "add".into();
-    }
-    json_patch(object, format!("[{operation}]").as_bytes()).map_err(|error| anyhow!("{error}"))
 }
 
 /// `/v1`, `apps/v1`: as Go writes a group and version.

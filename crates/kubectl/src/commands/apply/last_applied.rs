@@ -144,7 +144,7 @@ async fn set(call: Call) -> Result<()> {
 
 /// Writes a configuration into the annotation of a live object.
 pub async fn note(writer: &Writer<'_>, item: &objects::Item, configuration: &Value) -> Result<Value> {
-    let text = output::json::compact(configuration);
+    let text = output::json::compact(configuration) + "\n";
     let patch = json!({"metadata": {"annotations": {annotation::ANNOTATION: text}}});
     writer.patch(&item.resource, &item.namespace, &item.name, Patch::Merge, patch.to_string().into()).await
 }

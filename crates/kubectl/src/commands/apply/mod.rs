@@ -22,6 +22,7 @@ use crate::flags::{Flag, Given};
 use crate::last_applied as annotation;
 use crate::objects::{Item, SELECTOR, selected_from_files};
 use crate::output::{self, Format};
+use crate::patches::json::drop_nulls;
 use crate::typed;
 
 /// What `diff` takes as well.
@@ -167,12 +168,11 @@ async fn one(patcher: &Patcher<'_>, item: &mut Item) -> Result<&'static str> {
     }
     let writer = &patcher.writer;
     let mut modified = item.object.clone();
-    let marks = modified.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
-    marks.into_iter().flatten().filter(|(_, value)| value.is_null()).for_each(|(_, value)| *value = "".into());
     annotation::annotate(&mut modified);
     let live = match writer.get(&item.resource, &item.namespace, &item.name).await {
         Ok(live) => live,
         Err(error) if is_not_found(&error) => {
+            // The server would make an empty label or selector of them.
             drop_nulls(&mut modified);
             item.object = match writer.dry_run {
                 DryRun::Client => modified,
@@ -199,18 +199,6 @@ async fn one(patcher: &Patcher<'_>, item: &mut Item) -> Result<&'static str> {
     let (is_changed, object) = patcher.bring(item, &modified, live).await?;
     item.object = object;
     Ok(if is_changed { "configured" } else { "unchanged" })
-}
-
-/// Null says that a field is to go. In a new object the server would make an empty label or selector of it.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
-    }
 }
 
 async fn delete_leftovers(

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{SELECTION, objects};
 use crate::changes::{self, DryRun, Patch};
 use crate::chosen::Found;
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::failure::together;
 use crate::fields::Fields;
 use crate::output;
@@ -42,7 +43,7 @@ pub static RESTART: Command = Command {
 const CHANGE: Command = Command {
     usage: "RESOURCE",
     flags: &[&[changes::manager("kubectl-rollout")], SELECTION[0], SELECTION[1], output::FLAGS],
-    completes: Completes::Objects,
+    completes: complete::ROLLED_OUT,
     ..Command::EMPTY
 };
 

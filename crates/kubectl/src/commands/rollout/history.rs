@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::{SELECTION, objects};
 use crate::chosen::{self, Found};
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::describe;
 use crate::failure::together;
 use crate::fields::{self, Fields};
@@ -23,7 +24,7 @@ pub static HISTORY: Command = Command {
     examples: "# The pods of an earlier revision\nkubectl rollout history deployment/web --revision=3",
     usage: "(TYPE NAME | TYPE/NAME) [flags]",
     flags: &[&[Flag::number("revision", "0", "Show the pod template of this revision")], SELECTION[0], SELECTION[1], output::FLAGS],
-    completes: Completes::Objects,
+    completes: complete::ROLLED_OUT,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -78,7 +79,7 @@ pub fn type_name(found: &Found) -> String {
 }
 
 /// The pod template of a revision, in words.
-pub fn described(found: &Found, revision: &Value) -> String {
+fn described(found: &Found, revision: &Value) -> String {
     let mut template = template(found, revision);
     if found.resource.kind == "Deployment"
         && let Some(cause) = revision["metadata"]["annotations"][CAUSE].as_str()

@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::{SELECTION, objects};
 use crate::chosen::Found;
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
 use crate::failure::together;
 use crate::fields::Fields;
 use crate::flags::Flag;
@@ -20,7 +21,7 @@ pub static STATUS: Command = Command {
     examples: "# Wait for the newest rollout of a deployment\nkubectl rollout status deployment/web --timeout=2m",
     usage: "(TYPE NAME | TYPE/NAME) [flags]",
     flags: &[FLAGS, SELECTION[0], SELECTION[1]],
-    completes: Completes::Objects,
+    completes: complete::ROLLED_OUT,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

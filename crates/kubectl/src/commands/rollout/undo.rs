@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow};
 use serde_json::{Map, Value, json};
 
-use super::history::{described, revisions, template, type_name};
+use super::history::{revisions, template, type_name};
 use super::{SELECTION, objects};
 use crate::changes::{self, DRY_RUN, DryRun, Patch};
 use crate::chosen::Found;
-use crate::command::{Call, Command, Completes};
+use crate::command::{Call, Command};
+use crate::complete;
+use crate::describe;
 use crate::failure::together;
 use crate::fields::Fields;
 use crate::flags::Flag;
@@ -28,7 +30,7 @@ pub static UNDO: Command = Command {
         SELECTION[1],
         output::FLAGS,
     ],
-    completes: Completes::Objects,
+    completes: complete::ROLLED_OUT,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -79,7 +81,8 @@ async fn undo(session: &Session, found: &Found, to: i64, dry_run: DryRun) -> Res
         _ => anyhow!("unable to find specified revision {to} in history"),
     })?;
     if dry_run == DryRun::Client {
-        return Ok(described(found, revision));
+        let pods = describe::template(&template(found, revision));
+        return Ok(if is_deployment { pods } else { format!("will roll back to {pods}") });
     }
     if is_deployment && found.object.on("spec.paused") {
         let name = found.name();
