@@ -85,7 +85,7 @@ pub fn component(settings: &Settings, name: &str, signs: bool) -> Value {
 }
 
 /// The last value that a flag is told.
-fn told_value<'a>(told: &'a [Arg], name: &str) -> Option<&'a str> {
+pub fn told_value<'a>(told: &'a [Arg], name: &str) -> Option<&'a str> {
     told.iter().rev().find(|arg| arg.name == name).map(|arg| arg.value.as_str())
 }
 

@@ -117,11 +117,16 @@ pub fn secret_name(id: &str) -> String {
 
 /// Makes the cluster know the token, or know it as it is told now.
 pub async fn register(client: &Client, token: &BootstrapToken) -> Result<()> {
+    store(client, token, true).await
+}
+
+async fn store(client: &Client, token: &BootstrapToken, replaces: bool) -> Result<()> {
     let secret = to_secret(token, base::clock::now())?;
     let name = secret.metadata.name.clone().unwrap_or_default();
     let secrets = Api::<Secret>::namespaced(client.clone(), "kube-system");
     match secrets.create(&PostParams::default(), &secret).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => {
+            ensure!(replaces, "a token with id {:?} already exists", token.token.parse::<Token>()?.id);
             secrets.replace(&name, &PostParams::default(), &secret).await.with_context(|| format!("replacing the Secret {name}"))?;
         }
         made => drop(made.context("making a bootstrap token")?),
@@ -219,5 +224,17 @@ mod tests {
         assert!(check_groups(&list("system:bootstrappers:x"), &list("authentication")).is_ok());
         assert!(check_groups(&list("system:bootstrappers:x"), &list("signing")).is_err());
         assert!(check_groups(&list("admins"), &list("authentication")).unwrap_err().contains("\"admins\""));
+    }
+
+    #[tokio::test]
+    async fn a_new_token_takes_the_place_of_none() {
+        let answers = tower::service_fn(|request: http::Request<kube::client::Body>| {
+            assert_eq!(request.method(), "POST");
+            let answer = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "AlreadyExists", "code": 409 });
+            std::future::ready(http::Response::builder().status(409).body(kube::client::Body::from(answer.to_string().into_bytes())))
+        });
+        let token = BootstrapToken { token: "abcdef.0123456789abcdef".into(), ..BootstrapToken::default() };
+        let error = store(&Client::new(answers, "default"), &token, false).await.unwrap_err();
+        assert_eq!(error.to_string(), "a token with id \"abcdef\" already exists");
     }
 }

@@ -12,6 +12,7 @@ use super::types::{
 };
 use super::{Documents, KUBERNETES_VERSION};
 use crate::machine;
+use crate::manifests::told_value;
 use crate::token::{self, Token};
 
 /// All faults of a configuration.
@@ -181,11 +182,7 @@ impl Check {
         self.args("controllerManager.extraArgs", &cluster.controller_manager.extra_args);
         self.args("scheduler.extraArgs", &cluster.scheduler.extra_args);
         self.unless(cluster.certificates_dir.starts_with('/'), "certificatesDir", &cluster.certificates_dir, "path is not absolute");
-        let version = cluster.kubernetes_version.trim_start_matches('v');
-        if version != KUBERNETES_VERSION.trim_start_matches('v') && !version.starts_with("stable") && !version.starts_with("latest") {
-            let why = format!("this program is Kubernetes {KUBERNETES_VERSION}, and its control plane is made of itself");
-            self.invalid("kubernetesVersion", &cluster.kubernetes_version, why);
-        }
+        self.version(&cluster.kubernetes_version);
         if ![ALGORITHM, USUAL_ALGORITHM].contains(&cluster.encryption_algorithm.as_str()) {
             let why = format!("new keys are {ALGORITHM}; leave the line out, or put keys of your own into {}", cluster.certificates_dir);
             self.invalid("encryptionAlgorithm", &cluster.encryption_algorithm, why);
@@ -210,6 +207,42 @@ impl Check {
         self.unless(cluster.image_repository == IMAGES, "imageRepository", &cluster.image_repository, &why);
     }
 
+    /// Patch versions have the same API, and files name whichever was the newest.
+    fn version(&mut self, told: &str) {
+        let (version, own) = (told.trim_start_matches('v'), KUBERNETES_VERSION.trim_start_matches('v'));
+        if version == own || version.starts_with("stable") || version.starts_with("latest") {
+            return;
+        }
+        let why = format!("this program is Kubernetes {KUBERNETES_VERSION}, and its control plane is made of itself");
+        let patch = version.strip_prefix(own.trim_end_matches(|c: char| c.is_ascii_digit()));
+        if patch.is_some_and(|patch| patch.starts_with(|c: char| c.is_ascii_digit())) {
+            eprintln!("[config] WARNING: kubernetesVersion is {told}, but {why}");
+        } else {
+            self.invalid("kubernetesVersion", told, why);
+        }
+    }
+
+    /// The controller manager gives each node a part of the pods' range, and does not start where it cannot.
+    fn node_ranges(&mut self, cluster: &ClusterConfiguration) {
+        let told = |name: &str| told_value(&cluster.controller_manager.extra_args, name);
+        if told("allocate-node-cidrs").is_some_and(|value| value != "true") || told("cluster-cidr").is_some() {
+            return;
+        }
+        for range in cluster.networking.pod_subnet.split(',') {
+            let Ok(pods) = range.parse::<IpNet>() else { continue };
+            let (flag, usual) = if pods.addr().is_ipv4() { ("node-cidr-mask-size-ipv4", 24) } else { ("node-cidr-mask-size-ipv6", 64) };
+            let node: u8 = told(flag).or(told("node-cidr-mask-size")).and_then(|size| size.parse().ok()).unwrap_or(usual);
+            let why = match pods.prefix_len() {
+                all if all > node => {
+                    format!("the size of pod subnet with mask {all} is smaller than the size of node subnet with mask {node}")
+                }
+                all if node - all > 16 => format!("pod subnet mask ({all}) and node-mask ({node}) difference is greater than 16"),
+                _ => continue,
+            };
+            self.invalid("networking.podSubnet", range, why);
+        }
+    }
+
     fn networking(&mut self, cluster: &ClusterConfiguration) {
         let networking = &cluster.networking;
         for (field, ranges) in [("networking.serviceSubnet", &networking.service_subnet), ("networking.podSubnet", &networking.pod_subnet)]
@@ -217,7 +250,11 @@ impl Check {
             for range in ranges.split(',').filter(|range| !range.is_empty()) {
                 self.unless(range.parse::<IpNet>().is_ok(), field, range, "couldn't parse subnet");
             }
+            let (all, six) = (ranges.split_terminator(',').count(), ranges.split(',').filter(|range| range.contains(':')).count());
+            let why = "expected one (IPv4 or IPv6) CIDR or two CIDRs from each family for dual-stack networking";
+            self.unless(six <= 1 && all - six <= 1, field, ranges, why);
         }
+        self.node_ranges(cluster);
         if let (Ok(services), Ok(pods)) = (networking.service_subnet.parse::<IpNet>(), networking.pod_subnet.parse::<IpNet>()) {
             let apart = !services.contains(&pods) && !pods.contains(&services);
             self.unless(apart, "networking.podSubnet", &networking.pod_subnet, "it overlaps with networking.serviceSubnet");
@@ -326,5 +363,26 @@ mod tests {
         assert!(faults(|cluster| cluster.networking.pod_subnet = "10.96.3.0/24".into()).contains("overlaps"));
         let both = faults(|cluster| (cluster.certificates_dir, cluster.image_repository) = ("pki".into(), "x".into()));
         assert!(both.starts_with("[certificatesDir: Invalid value: \"pki\"") && both.contains(", imageRepository"), "{both}");
+    }
+
+    #[test]
+    fn any_patch_version_is_taken() {
+        for (version, is_taken) in [("v1.36.4", true), ("1.36.12", true), ("v1.36.1-rc.0", true), ("v1.360.0", false), ("v1.36.x", false)] {
+            assert_eq!(faults(|cluster| cluster.kubernetes_version = version.into()).is_empty(), is_taken, "{version}");
+        }
+    }
+
+    #[test]
+    fn ranges_with_which_no_control_plane_starts() {
+        let of = |pods: &str, flag: &str, value: &str| {
+            faults(|cluster| {
+                cluster.networking.pod_subnet = pods.into();
+                cluster.controller_manager.extra_args = vec![Arg { name: flag.into(), value: value.into() }];
+            })
+        };
+        assert!(of("10.244.0.0/25", "v", "2").ends_with("mask 25 is smaller than the size of node subnet with mask 24"));
+        assert!(of("fd01::/32", "v", "2").ends_with("pod subnet mask (32) and node-mask (64) difference is greater than 16"));
+        assert!(of("10.244.0.0/16,10.245.0.0/16", "v", "2").contains("two CIDRs from each family"));
+        assert_eq!(of("10.244.0.0/25,fd01::/56", "node-cidr-mask-size-ipv4", "26") + &of("fd01::/32", "allocate-node-cidrs", "false"), "");
     }
 }

@@ -7,7 +7,7 @@ use api::core::v1::Secret;
 use client::Api;
 use kube::api::{DeleteParams, ListParams};
 
-use super::{SECRET_TYPE, Token, from_secret, hash_of_authority, is_id, register, secret_name};
+use super::{SECRET_TYPE, Token, from_secret, hash_of_authority, is_id, secret_name, store};
 use crate::config::documents;
 use crate::config::types::{BootstrapToken, Span};
 use crate::config::validate::Check;
@@ -117,7 +117,7 @@ async fn create(target: &Target, create: Create) -> Result<()> {
     if !target.dry_run {
         let client = target.connect().await?;
         for token in &tokens {
-            register(&client, token).await?;
+            store(&client, token, false).await?;
         }
     }
     let Some(first) = tokens.first() else { return Ok(()) };
