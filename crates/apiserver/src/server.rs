@@ -82,7 +82,10 @@ impl ApiServer {
     }
 
     /// The same, where `--etcd-servers-overrides` asks for further stores: `others` are those of `Options::elsewhere`.
-    pub fn over(options: Options, kv: Arc<dyn Kv>, others: Vec<Arc<dyn Kv>>) -> Result<Self, StartError> {
+    pub fn over(mut options: Options, kv: Arc<dyn Kv>, others: Vec<Arc<dyn Kv>>) -> Result<Self, StartError> {
+        if options.auth.service_account_jwks_uri.is_none() {
+            options.auth.service_account_jwks_uri = options.keys_address();
+        }
         let (table, storage) = laid_out(&options, kv)?;
         let tables = Arc::new(Tables::new(table.clone()));
         let elsewhere = options.elsewhere().map_err(StartError::Flags)?;

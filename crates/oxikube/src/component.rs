@@ -19,6 +19,9 @@ use crate::signals;
 
 /// How long requests may go on when the API server is told to stop.
 const DRAIN: Duration = Duration::from_secs(10);
+/// Where systems keep the authorities that they believe: those count for etcd without --etcd-cafile.
+const BUNDLES: &[&str] =
+    &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 const NO_KUBECONFIG: &str = "--kubeconfig is needed: the file with the API server's address and this component's credentials";
 
 #[derive(Subcommand)]
@@ -238,7 +241,12 @@ pub fn other_stores(options: &apiserver::Options, tasks: &Tasks) -> Result<Vec<A
 }
 
 fn etcd_at(servers: &[String], options: &apiserver::Options, tasks: &Tasks) -> Result<Arc<dyn store::Kv>> {
-    let tls = options.etcd_cafile.clone().map(|ca_file| etcd::EtcdTls {
+    let mut authority = options.etcd_cafile.clone();
+    if authority.is_none() && servers.iter().any(|server| server.starts_with("https://")) {
+        authority =
+            std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(|| BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));
+    }
+    let tls = authority.map(|ca_file| etcd::EtcdTls {
         ca_file,
         cert_file: options.etcd_certfile.clone(),
         key_file: options.etcd_keyfile.clone(),

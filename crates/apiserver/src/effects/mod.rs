@@ -7,7 +7,7 @@ mod families;
 mod leases;
 mod pool;
 mod presence;
-mod ranges;
+pub mod ranges;
 mod services;
 
 use std::sync::Arc;

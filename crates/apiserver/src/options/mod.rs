@@ -6,7 +6,7 @@ pub mod file;
 mod further;
 mod served;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use api::features::Features;
@@ -37,6 +37,12 @@ pub struct Options {
     /// Address under which members of the cluster reach this server; found from the routes where it is not set.
     #[arg(long)]
     pub advertise_address: Option<IpAddr>,
+    /// By which name, perhaps with a port, others find the keys of service accounts; the advertised address where it is not set.
+    #[arg(long, default_value = "")]
+    pub external_hostname: String,
+    /// Where apiserver.crt and apiserver.key are, unless --tls-cert-file is given. Where they are missing, self-signed ones are made.
+    #[arg(long, default_value = "/var/run/kubernetes")]
+    pub cert_dir: PathBuf,
     #[arg(long)]
     pub tls_cert_file: Option<PathBuf>,
     #[arg(long)]
@@ -154,6 +160,7 @@ const ACTING: &[&str] = &[
     "DRAWorkloadResourceClaims",
     "GangScheduling",
     "PodTopologyLabelsAdmission",
+    "ServiceAccountNodeAudienceRestriction",
     "TopologyAwareWorkloadScheduling",
     "WorkloadAwarePreemption",
     "WorkloadWithJob",
@@ -177,6 +184,18 @@ impl Options {
     pub fn rows(&self) -> Result<Vec<&'static dyn kinds::Row>, String> {
         let features = Features::parse(&self.feature_gates)?;
         served::rows(&self.runtime_config, &features).map_err(|error| format!("--runtime-config: {error}"))
+    }
+
+    /// Where this server shows the keys of service accounts, if it knows how it is reached.
+    pub(crate) fn keys_address(&self) -> Option<String> {
+        let (name, port) = (self.external_hostname.as_str(), Some(self.secure_port).filter(|port| *port != 0)?);
+        let host = match name.parse() {
+            Ok(address) => SocketAddr::new(address, port).to_string(),
+            Err(_) if name.is_empty() => SocketAddr::new(crate::effects::bootstrap::advertised(self)?, port).to_string(),
+            Err(_) if name.contains(':') => name.to_owned(),
+            Err(_) => format!("{name}:{port}"),
+        };
+        Some(format!("https://{host}/openid/v1/jwks"))
     }
 
     /// They were checked before.
@@ -223,7 +242,7 @@ mod tests {
         let check = |flags: &[&str], expected: &[&str]| assert_eq!(parse(flags).idle(), expected, "{flags:?}");
         check(&["--feature-gates=WatchList=true,PodsAPI=true,ClusterTrustBundle=true", "--runtime-config=api/all=true"], &["PodsAPI"]);
         check(&["--profiling=false", "--watch-cache", "--v=2", "--logging-format=json"], &[]);
-        check(&["--contention-profiling", "--cert-dir=/x"], &["cert-dir", "contention-profiling"]);
+        check(&["--contention-profiling", "--apiserver-count=2"], &["apiserver-count", "contention-profiling"]);
         let overrides = "--etcd-servers-overrides=/events#http://a,example.com/things#http://a";
         check(&[overrides], &["etcd-servers-overrides=example.com/things"]);
     }
@@ -261,6 +280,18 @@ mod tests {
         assert!(all.contains(&("event-ttl".into(), "2h".into())), "{all:?}");
         let unknown: Vec<_> = all.iter().filter(|(name, _)| !names.contains(&name.as_str())).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
+    }
+
+    #[test]
+    fn keys_are_where_the_server_is() {
+        for (flag, host) in [
+            ("--advertise-address=10.9.9.9", "10.9.9.9:6443"),
+            ("--external-hostname=fd00::1", "[fd00::1]:6443"),
+            ("--external-hostname=api.test", "api.test:6443"),
+            ("--external-hostname=api.test:443", "api.test:443"),
+        ] {
+            assert_eq!(parse(&[flag]).keys_address(), Some(format!("https://{host}/openid/v1/jwks")));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod certificates;
 pub mod edge;
 pub mod held;
 pub mod negotiate;
+mod own_certificate;
 pub mod pretty;
 pub mod query;
 pub mod response;

@@ -23,6 +23,8 @@ use crate::pipeline::{self, Core};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests at once in one HTTP/2 connection.
 const STREAMS: u32 = 250;
+/// Requests of a connection that are cancelled before they were looked at; more end it with all its watches. A client gives up many at once when the server stalls.
+const CANCELLED_UNSEEN: usize = 1024;
 /// All headers of a request, with its query (upstream: MaxHeaderBytes). Tokens of users in many groups are long, and so are selectors of sets.
 const HEADER_BYTES: u32 = 1 << 20;
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
@@ -46,7 +48,7 @@ pub struct ServerTls {
 
 impl ServerTls {
     pub fn load(options: &Options) -> Result<Self, TlsError> {
-        let (Some(cert), Some(key)) = (&options.tls_cert_file, &options.tls_private_key_file) else { return Err(TlsError::Missing) };
+        let (cert, key) = super::own_certificate::files(options)?;
         let flags = &options.connections;
         let certificates = Certificates::new(ServingCertificate::load(cert, key)?, &flags.tls_sni_cert_key).map_err(TlsError::Flags)?;
         let certificates = Arc::new(certificates);
@@ -136,6 +138,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
         http2
             .timer(TokioTimer::new())
             .max_concurrent_streams(if streams == 0 { STREAMS } else { streams })
+            .max_pending_accept_reset_streams(CANCELLED_UNSEEN)
             .max_header_list_size(HEADER_BYTES)
             .initial_stream_window_size(256 * 1024)
             .initial_connection_window_size(1024 * 1024)
