@@ -219,6 +219,10 @@ impl Entry {
 
     /// `text` begins with the metadata.
     fn write_with_version(&self, text: &[u8], out: &mut Vec<u8>) {
+        // What a dry run would have made has none.
+        if self.revision == 0 {
+            return out.extend_from_slice(text);
+        }
         out.extend_from_slice(b"{\"resourceVersion\":\"");
         // A number always fits into a list that grows.
         _ = serde_json::to_writer(&mut *out, &self.revision);

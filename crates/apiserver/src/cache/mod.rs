@@ -21,7 +21,7 @@ use store::{Event as StoreEvent, EventKind as StoreEventKind, KeyRange, KeyValue
 pub use collection::{Broken, Change, Collection, Event, EventKind, TooOld};
 pub use entry::{Entry, unreadable};
 pub use objects::Objects;
-pub use source::Source;
+pub use source::{Source, too_large};
 pub use wakes::FIELDS as WAKE_FIELDS;
 
 use crate::definitions::{self, Tables};

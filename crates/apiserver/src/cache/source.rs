@@ -85,7 +85,7 @@ impl Source {
 }
 
 /// Upstream: NewTooLargeResourceVersionError in storage/errors.go.
-fn too_large(wanted: i64, current: i64) -> StatusError {
+pub fn too_large(wanted: i64, current: i64) -> StatusError {
     use api::meta::v1::StatusCause;
     let mut error =
         StatusError::new(Reason::Timeout, format!("Too large resource version: {wanted}, current: {current}")).with_retry_after(1);

@@ -141,19 +141,19 @@ pub async fn serve(core: Arc<Core>, request: Request<()>) -> Result<Response<Bod
     if path.starts_with("/openapi/") {
         return documents.openapi.serve(request, path).await;
     }
-    let found = if let Some(version) = path.strip_prefix("/api/") {
-        documents::resources(&documents.table, "", version)
+    let (group, found) = if let Some(version) = path.strip_prefix("/api/") {
+        ("", documents::resources(&documents.table, "", version))
     } else if let Some(rest) = path.strip_prefix("/apis/") {
         match rest.split_once('/') {
-            Some((group, version)) => documents::resources(&documents.table, group, version),
-            None => documents.merged.group(rest, documents::group(&documents.table, rest)),
+            Some((group, version)) => (group, documents::resources(&documents.table, group, version)),
+            None => (rest, documents.merged.group(rest, documents::group(&documents.table, rest))),
         }
     } else {
-        None
+        return Ok(no_such_page());
     };
     match found {
         Some(document) => json(request, &query, &document),
-        None => Ok(no_such_page()),
+        None => Ok(response::not_in_group(group)),
     }
 }
 

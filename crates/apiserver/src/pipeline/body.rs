@@ -194,12 +194,7 @@ impl Validation {
             Some(other) => {
                 let mut errors = FieldErrors::default();
                 errors.not_supported(&Path::new("fieldValidation"), other, &["", "Ignore", "Strict", "Warn"]);
-                let kind = match call.verb {
-                    "create" => "CreateOptions",
-                    "patch" => "PatchOptions",
-                    _ => "UpdateOptions",
-                };
-                Err(StatusError::invalid("meta.k8s.io", kind, "", &errors))
+                Err(super::options::invalid(call, &errors))
             }
         }
     }

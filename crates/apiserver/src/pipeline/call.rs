@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Uri};
 use kinds::KindInfo;
 
-use super::{Core, select};
+use super::{Core, options, select};
 use crate::auth::{Attributes, UserInfo};
 use crate::cache::Source;
 use crate::pipeline::route::Path;
@@ -85,7 +85,7 @@ impl Call {
 
     /// `?dryRun=All`.
     pub fn is_dry_run(&self) -> Result<bool, StatusError> {
-        dry_run(self.query.all("dryRun"))
+        options::dry_run(self, self.query.all("dryRun"))
     }
 
     /// Whether the caller may also do `verb` here: an update or apply that creates needs `create`.
@@ -106,18 +106,6 @@ impl Call {
         let prefix = agent.split('/').next().unwrap_or_default();
         if prefix.is_empty() { "unknown".to_owned() } else { prefix.chars().filter(|c| !c.is_control()).take(128).collect() }
     }
-}
-
-pub fn dry_run<'a>(values: impl Iterator<Item = &'a str>) -> Result<bool, StatusError> {
-    let mut found = false;
-    for value in values {
-        match value {
-            "All" => found = true,
-            "" => {}
-            _ => return Err(StatusError::bad_request(format!("dryRun: Unsupported value: {value:?}: supported values: \"All\""))),
-        }
-    }
-    Ok(found)
 }
 
 pub fn attributes<'a>(path: &'a Path, verb: &'a str, user: &'a UserInfo, raw: &'a str, query: &'a Query) -> Attributes<'a> {

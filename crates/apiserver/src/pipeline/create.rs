@@ -130,7 +130,9 @@ async fn taken(call: &Call, name: &str, has_prefix: bool) -> StatusError {
 /// Puts the object into the request's namespace and checks that it says nothing else.
 fn place(call: &Call, object: &mut dyn Object) -> Result<(), StatusError> {
     let meta = object.meta_mut();
-    if !is_empty(&meta.resource_version) {
+    // Upstream's store minds only a version that can be one, and neither a dry run nor an update or apply that creates brings one there.
+    let is_versioned = meta.resource_version.take().is_some_and(|version| version.parse::<u64>().is_ok_and(|version| version > 0));
+    if is_versioned && call.verb == "create" && !call.is_dry_run()? {
         return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
     }
     check_namespace(call, &mut meta.namespace)?;
@@ -157,7 +159,7 @@ pub fn check_namespace(call: &Call, namespace: &mut Option<String>) -> Result<()
 }
 
 /// What nobody but the server says of a new object (upstream: rest.WipeObjectMetaSystemFields).
-fn wipe_meta(meta: &mut ObjectMeta) {
+pub fn wipe_meta(meta: &mut ObjectMeta) {
     meta.uid = None;
     meta.creation_timestamp = None;
     meta.deletion_timestamp = None;

@@ -12,7 +12,8 @@ use http::{HeaderValue, Response};
 use kinds::Object;
 use store::{KeyRange, Kv, RangeRequest};
 
-use super::call::{Call, dry_run};
+use super::call::Call;
+use super::options::{dry_run, invalid};
 use super::stages::{self, Step};
 use super::update::conflict;
 use super::write::{self, Put};
@@ -28,6 +29,7 @@ use crate::transport::response::respond;
 const ATTEMPTS: usize = 25;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
+const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning";
 
 /// Kinds that answer with the deleted object instead of a Status (ReturnDeletedObject in upstream's registry).
 fn returns_object(call: &Call) -> bool {
@@ -44,7 +46,7 @@ fn returns_object(call: &Call) -> bool {
 
 pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let options = options(call, bytes)?;
-    let dry = dry_run(call.query.all("dryRun"))? || dry_run(options.dry_run.iter().flatten().map(String::as_str))?;
+    let dry = call.is_dry_run()? || dry_run(call, options.dry_run.iter().flatten().map(String::as_str))?;
     let name = call.name().to_owned();
     let done = match delete_unreadable(call, &name, &options, dry).await? {
         Some(done) => done,
@@ -73,7 +75,7 @@ pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
 
 pub async fn delete_collection(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let options = options(call, bytes)?;
-    let dry = dry_run(call.query.all("dryRun"))? || dry_run(options.dry_run.iter().flatten().map(String::as_str))?;
+    let dry = call.is_dry_run()? || dry_run(call, options.dry_run.iter().flatten().map(String::as_str))?;
     let found = list::find(call).await?;
     let shared = &*call;
     let deletes: Vec<_> = found.entries.iter().map(|entry| delete_one(shared, entry.name(), &options, dry).boxed()).collect();
@@ -118,19 +120,20 @@ fn options(call: &Call, bytes: &Bytes) -> Result<DeleteOptions, StatusError> {
         options = DeleteOptions::decode(&json)
             .map_err(|e| StatusError::bad_request(format!("DeleteOptions in version \"v1\" cannot be handled as a DeleteOptions: {e}")))?;
     } else {
-        if let Some(text) = call.query.text("gracePeriodSeconds") {
-            let seconds = text.parse().map_err(|_| StatusError::bad_request("gracePeriodSeconds: Invalid value: must be a number"))?;
-            options.grace_period_seconds = Some(seconds);
-        }
+        options.grace_period_seconds = call.query.number("gracePeriodSeconds")?;
         options.propagation_policy = call.query.text("propagationPolicy").map(str::to_owned);
         options.orphan_dependents = call.query.has("orphanDependents").then(|| call.query.flag("orphanDependents"));
     }
-    check_options(&options)?;
+    check_options(call, &options)?;
+    let is_silent = options.propagation_policy.is_none() && options.orphan_dependents.is_none();
+    if is_silent && (call.info().group, call.info().resource) == ("batch", "jobs") {
+        call.record.warn([PODS_STAY.to_owned()]);
+    }
     Ok(options)
 }
 
 /// Upstream: ValidateDeleteOptions in apimachinery/pkg/apis/meta/v1/validation.
-fn check_options(options: &DeleteOptions) -> Result<(), StatusError> {
+fn check_options(call: &Call, options: &DeleteOptions) -> Result<(), StatusError> {
     let mut errors = api::FieldErrors::default();
     let path = api::Path::new("propagationPolicy");
     let policy = options.propagation_policy.as_deref();
@@ -138,9 +141,9 @@ fn check_options(options: &DeleteOptions) -> Result<(), StatusError> {
         errors.invalid(&path, policy.unwrap_or_default(), "orphanDependents and deletionPropagation cannot be both set");
     }
     if let Some(policy) = policy.filter(|p| !matches!(*p, "Foreground" | "Background" | "Orphan")) {
-        errors.not_supported(&path, policy, &["Background", "Foreground", "Orphan"]);
+        errors.not_supported(&path, policy, &["Foreground", "Background", "Orphan", "nil"]);
     }
-    if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid("meta.k8s.io", "DeleteOptions", "", &errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(invalid(call, &errors)) }
 }
 
 pub enum Deleted {
@@ -188,14 +191,12 @@ async fn run(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Del
         let uid = object.meta().uid.clone().unwrap_or_default();
         match plan(call, object.object(), options) {
             Plan::Wait => return Ok(Deleted::Marked(entry)),
-            _ if dry_run => return Ok(Deleted::Gone(entry, uid)),
-            Plan::Mark(mut marked) => {
-                let owners = kinds::apply::take_owners(marked.as_mut());
-                let value = write::encode(call, marked.as_ref(), owners.as_ref()).await?;
-                if let Put::Stored(entry) = write::put(call, name, value, entry.revision, &Claims::default()).await? {
+            Plan::Mark(marked) => {
+                if let Some(entry) = mark(call, &entry, marked, dry_run).await? {
                     return Ok(Deleted::Marked(entry));
                 }
             }
+            Plan::Remove if dry_run => return Ok(Deleted::Gone(entry, uid)),
             Plan::Remove => {
                 let claims = Effects::claims_of(object.object());
                 if let Some(revision) = write::remove(call, name, entry.revision, &claims).await? {
@@ -203,6 +204,39 @@ async fn run(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Del
                     return Ok(Deleted::Gone(entry.at(revision), uid));
                 }
             }
+            Plan::MarkAndRemove(marked) => {
+                if let Some(entry) = mark(call, &entry, marked, dry_run).await? {
+                    return if dry_run { Ok(Deleted::Gone(entry, uid)) } else { remove_marked(call, entry, uid).await };
+                }
+            }
+        }
+    }
+    Err(conflict(call, name, super::update::MODIFIED))
+}
+
+/// Stores the object with its deletion marks. `None`: it has changed meanwhile.
+async fn mark(call: &Call, entry: &Entry, mut marked: Box<dyn Object>, dry_run: bool) -> Result<Option<Entry>, StatusError> {
+    let owners = kinds::apply::take_owners(marked.as_mut());
+    let value = write::encode(call, marked.as_ref(), owners.as_ref()).await?;
+    if dry_run {
+        return write::unwritten(call, entry.name(), value, entry.revision).map(Some);
+    }
+    Ok(match write::put(call, entry.name(), value, entry.revision, &Claims::default()).await? {
+        Put::Stored(entry) => Some(entry),
+        Put::Changed | Put::Claimed => None,
+    })
+}
+
+/// Its kubelet has seen the marks too, and may write a status or remove it first. No finalizer can be added any more.
+async fn remove_marked(call: &Call, mut entry: Entry, uid: String) -> Result<Deleted, StatusError> {
+    let name = &entry.name().to_owned();
+    for _ in 0..ATTEMPTS {
+        if let Some(revision) = write::remove(call, name, entry.revision, &Claims::default()).await? {
+            return Ok(Deleted::Gone(entry.at(revision), uid));
+        }
+        match get::read(call, name).await? {
+            Some(now) if convert::decode(&call.resource, &now)?.meta().uid.as_ref() == Some(&uid) => entry = now,
+            _ => return Ok(Deleted::Gone(entry, uid)),
         }
     }
     Err(conflict(call, name, super::update::MODIFIED))
@@ -210,19 +244,20 @@ async fn run(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Del
 
 fn check_preconditions(call: &Call, entry: &Entry, meta: &ObjectMeta, options: &DeleteOptions) -> Result<(), StatusError> {
     let Some(wanted) = &options.preconditions else { return Ok(()) };
+    let refuse = |cause: &str| Err(StatusError::conflict(call.info().group, call.info().kind, entry.name(), cause));
     let uid = meta.uid.as_deref().unwrap_or_default();
     if let Some(seen) = wanted.uid.as_deref().filter(|seen| *seen != uid) {
         let cause = format!(
             "the UID in the precondition ({seen}) does not match the UID in record ({uid}). The object might have been deleted and then recreated"
         );
-        return Err(conflict(call, entry.name(), &cause));
+        return refuse(&cause);
     }
     let version = entry.revision.to_string();
     if let Some(seen) = wanted.resource_version.as_deref().filter(|seen| *seen != version) {
         let cause = format!(
             "the ResourceVersion in the precondition ({seen}) does not match the ResourceVersion in record ({version}). The object might have been modified"
         );
-        return Err(conflict(call, entry.name(), &cause));
+        return refuse(&cause);
     }
     Ok(())
 }
@@ -233,6 +268,8 @@ enum Plan {
     /// To be stored so, with its deletion marks.
     Mark(Box<dyn Object>),
     Remove,
+    /// A pod goes at once, but with its marks: by them watchers tell a deletion from a loss, and its kubelet knows that there is no grace.
+    MarkAndRemove(Box<dyn Object>),
 }
 
 /// What a delete does to the object.
@@ -261,10 +298,12 @@ fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Plan {
         match (options.grace_period_seconds, meta.deletion_grace_period_seconds) {
             (_, None) => {}
             (Some(_), Some(granted)) if grace < granted => {
-                meta.deletion_timestamp = shift(deletion, grace - granted);
-                meta.deletion_grace_period_seconds = Some(grace);
+                let (end, now) = (shift(deletion, grace - granted), write::now());
+                let is_past = end.as_ref().is_some_and(|end| end.0 < now.0);
+                meta.deletion_timestamp = if is_past { Some(now) } else { end };
+                meta.deletion_grace_period_seconds = Some(if is_past { grace.min(1) } else { grace });
             }
-            (_, Some(granted)) if granted > 0 || held => return Plan::Wait,
+            (_, Some(granted)) if granted > 0 => return Plan::Wait,
             _ => {}
         }
     } else if let Some(grace) = grace {
@@ -274,12 +313,14 @@ fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Plan {
         meta.generation = meta.generation.filter(|g| *g > 0).map(|g| g + 1);
     } else if held && meta.deletion_timestamp.is_none() {
         meta.deletion_timestamp = Some(write::now());
-        meta.deletion_grace_period_seconds = Some(0);
+        meta.deletion_grace_period_seconds = object.get::<Namespace>().is_none().then_some(0);
         meta.generation = meta.generation.filter(|g| *g > 0).map(|g| g + 1);
     }
     let waits = held || grace.is_some() && marked.meta().deletion_grace_period_seconds.unwrap_or(0) > 0;
     if !waits {
-        return Plan::Remove;
+        // The delete by which a kubelet ends each pod tells nobody anything new, and is spared a write.
+        let is_known = object.meta().deletion_timestamp.is_some() && (is_over(object) || call.user.is_in("system:nodes"));
+        return if grace.is_none() || is_known { Plan::Remove } else { Plan::MarkAndRemove(marked) };
     }
     let unchanged = marked.to_value() == object.to_value();
     if unchanged { Plan::Wait } else { Plan::Mark(marked) }
@@ -289,15 +330,19 @@ fn shift(time: &Time, seconds: i64) -> Option<Time> {
     time.0.checked_add(jiff::SignedDuration::from_secs(seconds)).ok().map(Time)
 }
 
+fn is_over(object: &dyn Object) -> bool {
+    let phase = object.get::<Pod>().and_then(|pod| pod.status.as_ref()?.phase.as_deref());
+    matches!(phase, Some("Failed" | "Succeeded"))
+}
+
 /// How long a pod may take to go (podStrategy.CheckGracefulDelete in registry/core/pod/strategy.go).
 fn grace_s(object: &dyn Object, options: &DeleteOptions) -> Option<i64> {
     let pod = object.get::<Pod>()?;
     let spec = pod.spec.as_ref();
     let asked = options.grace_period_seconds.or(spec.and_then(|s| s.termination_grace_period_seconds)).unwrap_or(0);
     let is_bound = spec.and_then(|s| s.node_name.as_deref()).is_some_and(|n| !n.is_empty());
-    let is_over = pod.status.as_ref().and_then(|s| s.phase.as_deref()).is_some_and(|p| matches!(p, "Failed" | "Succeeded"));
     Some(match asked {
-        _ if !is_bound || is_over => 0,
+        _ if !is_bound || is_over(object) => 0,
         negative if negative < 0 => 1,
         seconds => seconds,
     })

@@ -23,10 +23,14 @@ pub fn full(resource: &Resource, entry: &Entry) -> Result<Bytes, StatusError> {
 pub fn object(resource: &Resource, entry: &Entry, view: View, headers: bool) -> Result<Bytes, StatusError> {
     let json = match view.shape {
         Shape::Object => full(resource, entry)?,
-        Shape::Metadata => metadata_only(entry),
+        Shape::Metadata => {
+            let mut out = Vec::with_capacity(256);
+            write_metadata_only(entry, view, &mut out);
+            out.into()
+        }
         Shape::Table(include) => {
-            let mut out = table_head(resource, &ListMeta { revision: entry.revision, ..ListMeta::default() }, headers);
-            write_row(resource, entry, include, &mut out)?;
+            let mut out = table_head(resource, view, &ListMeta { revision: entry.revision, ..ListMeta::default() }, headers);
+            write_row(resource, entry, view, include, &mut out)?;
             out.extend_from_slice(b"]}");
             out.into()
         }
@@ -55,14 +59,10 @@ pub fn receipt(entry: &Entry) -> Bytes {
     out.into()
 }
 
-pub fn metadata_only(entry: &Entry) -> Bytes {
-    let mut out = Vec::with_capacity(256);
-    write_metadata_only(entry, &mut out);
-    out.into()
-}
-
-fn write_metadata_only(entry: &Entry, out: &mut Vec<u8>) {
-    out.extend_from_slice(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#);
+fn write_metadata_only(entry: &Entry, view: View, out: &mut Vec<u8>) {
+    out.extend_from_slice(br#"{"kind":"PartialObjectMetadata","apiVersion":""#);
+    out.extend_from_slice(view.meta.as_bytes());
+    out.extend_from_slice(br#"","metadata":"#);
     entry.write_metadata(out);
     out.push(b'}');
 }
@@ -89,26 +89,26 @@ impl ListMeta {
 }
 
 /// The version and kind of a list.
-pub fn list_kind(resource: &Resource, shape: Shape) -> (&str, &str) {
-    match shape {
+pub fn list_kind(resource: &Resource, view: View) -> (&str, &str) {
+    match view.shape {
         Shape::Object => (&resource.api_version, &resource.list_kind),
-        Shape::Metadata => ("meta.k8s.io/v1", "PartialObjectMetadataList"),
-        Shape::Table(_) => ("meta.k8s.io/v1", "Table"),
+        Shape::Metadata => (view.meta, "PartialObjectMetadataList"),
+        Shape::Table(_) => (view.meta, "Table"),
     }
 }
 
 /// The start of a list's JSON, up to the first item.
-pub fn list_head(resource: &Resource, shape: Shape, meta: &ListMeta) -> Vec<u8> {
-    if let Shape::Table(_) = shape {
-        return table_head(resource, meta, true);
+pub fn list_head(resource: &Resource, view: View, meta: &ListMeta) -> Vec<u8> {
+    if let Shape::Table(_) = view.shape {
+        return table_head(resource, view, meta, true);
     }
-    let (api_version, kind) = list_kind(resource, shape);
+    let (api_version, kind) = list_kind(resource, view);
     format!(r#"{{"kind":{kind:?},"apiVersion":{api_version:?},"metadata":{},"items":["#, meta.to_value()).into_bytes()
 }
 
-fn table_head(resource: &Resource, meta: &ListMeta, headers: bool) -> Vec<u8> {
+fn table_head(resource: &Resource, view: View, meta: &ListMeta, headers: bool) -> Vec<u8> {
     let columns = if headers { Value::from_iter(resource.row.columns().iter().map(column)) } else { Value::Null };
-    format!(r#"{{"kind":"Table","apiVersion":"meta.k8s.io/v1","metadata":{},"columnDefinitions":{columns},"rows":["#, meta.to_value())
+    format!(r#"{{"kind":"Table","apiVersion":"{}","metadata":{},"columnDefinitions":{columns},"rows":["#, view.meta, meta.to_value())
         .into_bytes()
 }
 
@@ -123,17 +123,17 @@ fn column(column: &Column) -> Value {
 }
 
 /// One item of a list whose head `list_head` wrote.
-pub fn write_item(resource: &Resource, entry: &Entry, shape: Shape, out: &mut Vec<u8>) -> Result<(), StatusError> {
-    match shape {
+pub fn write_item(resource: &Resource, entry: &Entry, view: View, out: &mut Vec<u8>) -> Result<(), StatusError> {
+    match view.shape {
         Shape::Object if !resource.is_converted() => entry.write_json(out),
         Shape::Object => out.extend_from_slice(&full(resource, entry)?),
-        Shape::Metadata => write_metadata_only(entry, out),
-        Shape::Table(include) => write_row(resource, entry, include, out)?,
+        Shape::Metadata => write_metadata_only(entry, view, out),
+        Shape::Table(include) => write_row(resource, entry, view, include, out)?,
     }
     Ok(())
 }
 
-fn write_row(resource: &Resource, entry: &Entry, include: Include, out: &mut Vec<u8>) -> Result<(), StatusError> {
+fn write_row(resource: &Resource, entry: &Entry, view: View, include: Include, out: &mut Vec<u8>) -> Result<(), StatusError> {
     let json = full(resource, entry)?;
     let object = resource.row.decode(&json).map_err(StatusError::internal)?;
     let cells = resource.row.cells(object.as_ref(), base::clock::now());
@@ -143,7 +143,7 @@ fn write_row(resource: &Resource, entry: &Entry, include: Include, out: &mut Vec
         Include::None => {}
         Include::Metadata => {
             out.extend_from_slice(br#","object":"#);
-            write_metadata_only(entry, out);
+            write_metadata_only(entry, view, out);
         }
         Include::Object => {
             out.extend_from_slice(br#","object":"#);

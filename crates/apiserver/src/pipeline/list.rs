@@ -13,7 +13,7 @@ use super::convert;
 use super::encode::ListMeta;
 use super::pieces::Pieces;
 use super::select::{self, Continue, Match, Selection};
-use crate::cache::{Collection, Entry, store_error};
+use crate::cache::{Collection, Entry, store_error, too_large};
 use crate::transport::body::Body;
 use crate::transport::negotiate::Shape;
 use crate::transport::response::respond;
@@ -44,12 +44,8 @@ pub async fn find(call: &Call) -> Result<Found, StatusError> {
 }
 
 async fn stored(call: &Call, selection: &Selection) -> Result<Found, StatusError> {
-    let limit = match call.query.text("limit").map(str::parse::<i64>) {
-        None => usize::MAX,
-        Some(Ok(n)) if n > 0 => usize::try_from(n).unwrap_or(usize::MAX),
-        Some(Ok(_)) => usize::MAX,
-        Some(Err(_)) => return Err(StatusError::bad_request("limit: Invalid value: must be a number")),
-    };
+    call.query.number("timeoutSeconds")?;
+    let limit = call.query.number("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let version = select::revision(call.query.get("resourceVersion"))?;
     let token = call.query.text("continue");
     let matching = select::version_match(call, token.is_some())?;
@@ -110,7 +106,7 @@ pub fn readable(collection: &Collection, is_asked: impl Fn(&str) -> bool) -> Res
 
 /// Reads a past revision (0: the newest) from the key `start` (below the collection's prefix) on.
 async fn from_store(call: &Call, selection: &Selection, revision: i64, start: &str, limit: usize) -> Result<Found, StatusError> {
-    let (collection, storage) = (select::collection(call)?, &call.source()?.storage);
+    let (collection, source) = (select::collection(call)?, call.source()?);
     let whole = KeyRange::prefix(format!("{}{}", collection.prefix, selection.prefix));
     let end = whole.end.clone().unwrap_or_default();
     let mut from = Bytes::from(format!("{}{start}", collection.prefix));
@@ -118,7 +114,7 @@ async fn from_store(call: &Call, selection: &Selection, revision: i64, start: &s
     let step = if selection.is_everything() { limit.min(1000) } else { 1000 };
     loop {
         let request = RangeRequest::new(KeyRange::between(from, end.clone())).limit(step).at(at);
-        let page = storage.range(request).await.map_err(|error| range_error(&error, revision, start))?;
+        let page = source.storage.range(request).await.map_err(|error| range_error(&error, revision, source.revision(), start))?;
         if at == 0 {
             at = page.revision;
         }
@@ -146,13 +142,13 @@ async fn from_store(call: &Call, selection: &Selection, revision: i64, start: &s
     }
 }
 
-fn range_error(error: &KvError, revision: i64, start: &str) -> StatusError {
+fn range_error(error: &KvError, revision: i64, newest: i64, start: &str) -> StatusError {
     match error {
         KvError::Compacted { .. } if start.ends_with('\0') => select::expired(start),
         KvError::Compacted { compact_revision } => {
             StatusError::new(Reason::Expired, format!("too old resource version: {revision} ({compact_revision})"))
         }
-        KvError::FutureRevision => StatusError::new(Reason::Timeout, format!("Too large resource version: {revision}")).with_retry_after(1),
+        KvError::FutureRevision => too_large(revision, newest),
         other => store_error(other),
     }
 }

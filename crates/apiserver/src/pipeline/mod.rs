@@ -10,6 +10,7 @@ mod delete;
 mod encode;
 mod get;
 mod list;
+mod options;
 mod ownership;
 mod patch;
 mod pieces;
@@ -60,7 +61,7 @@ use crate::transport::edge::Edge;
 use crate::transport::held::Held;
 use crate::transport::negotiate::{Media, Shape, View};
 use crate::transport::query::Query;
-use crate::transport::response::{self, method_not_allowed, no_such_page};
+use crate::transport::response::{self, method_not_allowed, not_in_group};
 use crate::transport::websocket;
 
 /// All that requests share.
@@ -160,11 +161,13 @@ async fn serve(
     if let Some(extension) = core.aggregation.find(&path.group, &path.version) {
         return extension.serve(core, &user, Request::from_parts(parts, body)).boxed().await;
     }
-    let Some(resource) = core.table.now().find(&path.group, &path.version, &path.resource).cloned() else { return Ok(no_such_page()) };
+    let Some(resource) = core.table.now().find(&path.group, &path.version, &path.resource).cloned() else {
+        return Ok(not_in_group(&path.group));
+    };
     seen.labels = Some(Labels::of(&resource, &path, verb));
     seen.is_dry_run = query.has("dryRun");
     if !fits_scope(&resource, &path, verb) {
-        return Ok(no_such_page());
+        return Ok(not_in_group(&path.group));
     }
     let connects = path.subresource.as_deref().is_some_and(sub::is_connect);
     // Its verb for authorization is that of a GET, but nothing is there for it.
@@ -258,6 +261,9 @@ async fn dispatch(call: &mut Call, body: RequestBody) -> Result<Response<Body>, 
         "get" | "list" => bytes::Bytes::new(),
         _ => body::read(body).await?,
     };
+    if matches!(call.verb, "create" | "update" | "patch") {
+        options::check(call)?;
+    }
     if call.path.subresource.is_some() {
         return sub::serve(call, &bytes).boxed().await;
     }

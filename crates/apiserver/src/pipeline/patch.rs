@@ -103,10 +103,6 @@ pub async fn patch(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
         check_repeated(call, validation, bytes)?;
         return apply(call, config, validation).await;
     }
-    // Upstream refuses it; our earlier versions let it pass.
-    if call.query.flag("force") {
-        call.record.warn(["force has no effect on a patch that is no apply".to_owned()]);
-    }
     let schema = call.info().schema;
     if matches!(patch, Patch::Strategic(_)) && Schema::of(schema).is_none() {
         let message = "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
@@ -124,7 +120,11 @@ pub async fn patch(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
             // It may ask for the version that it was made for; others bring theirs.
             now.to_mut()["metadata"]["resourceVersion"] = current.entry.revision.to_string().into();
         }
-        let patched = patch.to(&now, schema)?;
+        let mut patched = patch.to(&now, schema)?;
+        // An empty list asks for none, as one with an empty entry does, which is not lost on the way.
+        if let Some(owners) = patched.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut).filter(|list| list.is_empty()) {
+            owners.push(serde_json::json!({}));
+        }
         decode(call, patched, validation, patch.repeated())
     };
     let ownership = Ownership::Update(call.field_manager());
@@ -176,20 +176,14 @@ pub fn does_not_fit(patched: &Value, why: &str) -> StatusError {
 
 /// Server-side apply (KEP-555): creates what is not there.
 async fn apply(call: &mut Call, mut config: Value, validation: Validation) -> Result<Response<Body>, StatusError> {
-    let Some(manager) = call.query.text("fieldManager").map(str::to_owned) else {
-        let mut errors = api::FieldErrors::default();
-        errors.required(&api::Path::new("fieldManager"), "is required for apply patch");
-        return Err(StatusError::invalid("meta.k8s.io", "PatchOptions", "", &errors));
-    };
+    let manager = call.field_manager();
     check_config(call, &mut config)?;
     let name = call.name().to_owned();
     if call.subresource().is_empty() && get::read(call, &name).await?.is_none() {
-        if !super::text(&config, "/metadata/uid").is_empty() {
-            return Err(super::update::conflict(
-                call,
-                &name,
-                "uid mismatch: the provided object specified a uid, and no existing object was found",
-            ));
+        let uid = super::text(&config, "/metadata/uid");
+        if !uid.is_empty() {
+            let cause = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
+            return Err(super::update::conflict(call, &name, &cause));
         }
         call.authorize_also("create").await?;
         let value = ownership::apply(call, None, &config, &manager)?;
@@ -214,9 +208,8 @@ async fn apply(call: &mut Call, mut config: Value, validation: Validation) -> Re
 fn check_config(call: &Call, config: &mut Value) -> Result<(), StatusError> {
     let (api_version, kind) = (super::text(config, "/apiVersion"), super::text(config, "/kind"));
     if api_version != call.resource.api_version || kind != call.info().kind {
-        let message =
-            format!("the API version in the data ({api_version}) does not match the expected API version ({})", call.resource.api_version);
-        return Err(StatusError::bad_request(message));
+        let core = if api_version.contains('/') { "" } else { "/" };
+        return Err(StatusError::bad_request(format!("invalid object type: {core}{api_version}, Kind={kind}")));
     }
     if config.pointer("/metadata/managedFields").is_some_and(|m| m.as_array().is_none_or(|list| !list.is_empty())) {
         return Err(StatusError::bad_request("metadata.managedFields must be nil"));

@@ -37,7 +37,7 @@ pub struct Pieces {
     next: usize,
     is_ended: bool,
     resource: Arc<Resource>,
-    shape: Shape,
+    view: View,
     form: Form,
     gzip: Option<Gzip>,
 }
@@ -50,11 +50,11 @@ impl Pieces {
             Media::Json => Form::Json,
             Media::Yaml => Form::Yaml,
             Media::Protobuf => {
-                let (api_version, kind) = encode::list_kind(&resource, view.shape);
+                let (api_version, kind) = encode::list_kind(&resource, view);
                 Form::Protobuf(ListForm::of(api_version, kind).map_err(StatusError::internal)?)
             }
         };
-        let mut pieces = Self { head: Bytes::new(), entries, next: 0, is_ended: false, resource, shape: view.shape, form, gzip: None };
+        let mut pieces = Self { head: Bytes::new(), entries, next: 0, is_ended: false, resource, view, form, gzip: None };
         pieces.head = pieces.begin(meta).await?.into();
         Ok(pieces)
     }
@@ -65,7 +65,7 @@ impl Pieces {
     }
 
     async fn begin(&mut self, meta: &ListMeta) -> Result<Vec<u8>, StatusError> {
-        let json = || encode::list_head(&self.resource, self.shape, meta);
+        let json = || encode::list_head(&self.resource, self.view, meta);
         let mut out = Vec::new();
         match &mut self.form {
             Form::Json => out = json(),
@@ -73,7 +73,7 @@ impl Pieces {
             Form::Yaml => {
                 let json = [&json(), &b"]}"[..]].concat();
                 let mut list: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
-                let items = if matches!(self.shape, Shape::Table(_)) { "rows" } else { "items" };
+                let items = if matches!(self.view.shape, Shape::Table(_)) { "rows" } else { "items" };
                 if let (false, Some(list)) = (self.entries.is_empty(), list.as_object_mut()) {
                     list.remove(items);
                 }
@@ -118,7 +118,7 @@ impl Pieces {
                 Form::Yaml => target.push(b'['),
                 _ => {}
             }
-            encode::write_item(&self.resource, entry, self.shape, target)?;
+            encode::write_item(&self.resource, entry, self.view, target)?;
             match &mut self.form {
                 Form::Json => {}
                 Form::Pretty(pretty) => pretty.feed(&json, out),

@@ -7,7 +7,7 @@ use http::Response;
 use super::call::Call;
 use super::select::Selection;
 use super::stages::{self, Step};
-use super::{body, components, sub};
+use super::{body, components, create, sub};
 use crate::admission::{Draft, Operation};
 use crate::resource_metrics;
 use crate::transport::body::Body;
@@ -24,12 +24,18 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
             sub::reply(call, 200, &found)
         }
         (_, _, "create") => {
-            let mut object = body::object(call, bytes)?;
+            let object = body::object(call, bytes)?;
+            let mut object = body::normal(call, object)?;
+            create::check_namespace(call, &mut object.meta_mut().namespace)?;
+            create::wipe_meta(object.meta_mut());
             let row = call.resource.row.clone();
             row.default_fields(object.as_mut());
-            let mut errors = api::FieldErrors::default();
-            row.validate(object.as_ref(), &mut errors);
-            super::write::invalid(call, "", &errors)?;
+            // The review of a token has words of its own for one that is missing.
+            if call.info().resource != "tokenreviews" {
+                let mut errors = api::FieldErrors::default();
+                row.validate(object.as_ref(), &mut errors);
+                super::write::invalid(call, "", &errors)?;
+            }
             let name = object.meta().name.clone().unwrap_or_default();
             let mut object = Draft::new(row, "", object);
             stages::admit(call, Step::new(Operation::Create, &name, call.is_dry_run()?), Some(&mut object), None).await?;

@@ -19,11 +19,7 @@ pub struct Selection {
 impl Selection {
     pub fn of(call: &Call) -> Result<Self, StatusError> {
         let invalid = |error: &dyn std::fmt::Display| StatusError::bad_request(error.to_string());
-        let labels = call
-            .query
-            .text("labelSelector")
-            .map_or(Ok(Selector::everything()), Selector::parse)
-            .map_err(|e| StatusError::bad_request(format!("unable to parse requirement: {e}")))?;
+        let labels = call.query.text("labelSelector").map_or(Ok(Selector::everything()), Selector::parse).map_err(|e| invalid(&e))?;
         let mut fields =
             call.query.text("fieldSelector").map_or(Ok(FieldSelector::default()), FieldSelector::parse).map_err(|e| invalid(&e))?;
         for term in &mut fields.requirements {

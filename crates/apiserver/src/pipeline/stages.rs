@@ -1,5 +1,7 @@
 //! The stages that every write passes between decoding and the store, in their order. Must not read or store anything.
 
+use std::collections::HashSet;
+
 use api::meta::v1::{DeleteOptions, ObjectMeta};
 use api::{FieldErrors, StatusError};
 use codec::Codec;
@@ -100,6 +102,9 @@ pub async fn shape(
 ) -> Result<(), StatusError> {
     let row = &*call.resource.row;
     row.default_fields(wanted.object_mut());
+    if call.verb != "patch" {
+        drop_repeated_owners(call, wanted, "");
+    }
     let owners = super::ownership::after(call, old, wanted.object_mut(), ownership);
     wanted.set_owners(owners);
     let old = old.map(|old| &old.object);
@@ -107,7 +112,23 @@ pub async fn shape(
         call.core.admission.mutate(&mut request(call, step, Some(&mut *wanted), old)).await?;
     }
     row.default_fields(wanted.object_mut());
+    drop_repeated_owners(call, wanted, " after mutating admission happens");
     Ok(())
+}
+
+/// References that are alike in everything count once (dedupOwnerReferences in endpoints/handlers/rest.go).
+fn drop_repeated_owners(call: &Call, wanted: &mut Draft, when: &str) {
+    let Some(all) = wanted.meta().owner_references.as_ref().filter(|all| all.len() > 1) else { return };
+    let mut seen = HashSet::new();
+    let (kept, repeated): (Vec<_>, Vec<_>) = all.iter().partition(|owner| seen.insert(owner.encode()));
+    if repeated.is_empty() {
+        return;
+    }
+    let uids = repeated.iter().map(|owner| owner.uid.as_str()).collect::<Vec<_>>().join(", ");
+    call.record.warn([format!(
+        ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {uids}"
+    )]);
+    wanted.meta_mut().owner_references = Some(kept.into_iter().cloned().collect());
 }
 
 /// From what is wanted to what may be stored: the kind's own rules, then those of admission.

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 
+use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path, StatusError};
 use bytes::Bytes;
 use http::Response;
@@ -45,7 +46,12 @@ impl Current {
         let (entry, mut object, owners) = if !call.resource.is_converted() && kinds::written::is_as_go(&bytes) {
             let cut;
             (narrow, cut) = Narrow::of(call.subresource()).and_then(|narrow| Some((narrow, narrow.cut(&bytes)?))).unzip();
-            let (object, owners) = (row.decode_unowned(cut.as_deref().unwrap_or(&bytes)).map_err(StatusError::internal)?, stored.owners());
+            let mut object = row.decode_unowned(cut.as_deref().unwrap_or(&bytes)).map_err(StatusError::internal)?;
+            // Earlier versions kept more zeros, and quantities as they came. The most frequent writes are spared: they take over the spec as it is.
+            if call.info().kind != "Pod" || !matches!(call.subresource(), "status" | "binding") {
+                kinds::written::settle(object.as_mut(), row.schema());
+            }
+            let owners = stored.owners();
             (stored, object, owners)
         } else {
             let entry = convert::ready_one(&call.core.callouts, &call.resource, stored).await?;
@@ -98,16 +104,14 @@ impl Updated {
 }
 
 pub async fn update(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
-    let wanted = body::object(call, bytes)?;
+    let mut wanted = body::object(call, bytes)?;
+    // An empty list of owners asks for none, as one with an empty entry does, which is not lost on the way.
+    if let Some(owners) = wanted.meta_mut().managed_fields.as_mut().filter(|owners| owners.is_empty()) {
+        owners.push(Default::default());
+    }
     let mut wanted = body::normal(call, wanted)?;
     let name = call.name().to_owned();
-    let given = wanted.meta().name.as_deref().unwrap_or_default();
-    if given.is_empty() {
-        wanted.meta_mut().name = Some(name.clone());
-    } else if given != name {
-        return Err(StatusError::bad_request(format!("the name of the object ({given}) does not match the name on the URL ({name})")));
-    }
-    create::check_namespace(call, &mut wanted.meta_mut().namespace)?;
+    check_place(call, wanted.meta_mut())?;
     let may_create = call.info().create_on_update && call.subresource().is_empty();
     // The store is only asked whether it is there when the cache does not know it, or was wrong.
     if !may_create || get::guessed(call, &name)?.is_some() || get::stored(call, &name).await?.is_some() {
@@ -119,10 +123,22 @@ pub async fn update(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
             return get::reply(call, 200, updated?.entry()).await;
         }
     }
+    // Who has seen an object that is gone does not bring it back.
+    check_uid(call, wanted.meta().uid.as_deref(), None)?;
     call.authorize_also("create").await?;
-    wanted.meta_mut().resource_version = None;
     let entry = create::create_object(call, wanted, Ownership::Update(call.field_manager())).await?;
     get::reply(call, 201, &entry).await
+}
+
+/// What is sent is the object of the URL, whether it says so or not.
+pub fn check_place(call: &Call, meta: &mut ObjectMeta) -> Result<(), StatusError> {
+    let (given, name) = (meta.name.as_deref().unwrap_or_default(), call.name());
+    if given.is_empty() {
+        meta.name = Some(name.to_owned());
+    } else if given != name {
+        return Err(StatusError::bad_request(format!("the name of the object ({given}) does not match the name on the URL ({name})")));
+    }
+    create::check_namespace(call, &mut meta.namespace)
 }
 
 fn check_unconditional(call: &Call, wanted: &dyn Object) -> Result<(), StatusError> {
@@ -237,10 +253,20 @@ fn check_identity(call: &Call, entry: &Entry, old: &dyn Object, wanted: &dyn Obj
         }
         return Err(conflict(call, entry.name(), MODIFIED));
     }
-    let (uid, is) = (wanted.meta().uid.as_deref().unwrap_or_default(), old.meta().uid.as_deref().unwrap_or_default());
-    if !uid.is_empty() && uid != is {
-        let cause = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {is}");
-        return Err(conflict(call, entry.name(), &cause));
+    check_uid(call, wanted.meta().uid.as_deref(), old.meta().uid.as_deref())
+}
+
+/// `seen` is the uid that the caller names, if any; `is` that of the stored object.
+pub fn check_uid(call: &Call, seen: Option<&str>, is: Option<&str>) -> Result<(), StatusError> {
+    let (seen, is) = (seen.unwrap_or_default(), is.unwrap_or_default());
+    if seen.is_empty() || seen == is {
+        return Ok(());
     }
-    Ok(())
+    // Upstream refuses the patch of a status so, too; our kubelets and schedulers know a pod's successor by the conflict.
+    if call.verb == "patch" && call.subresource().is_empty() {
+        let mut errors = FieldErrors::default();
+        errors.invalid(&Path::new("metadata").child("uid"), seen, "field is immutable");
+        return write::invalid(call, call.name(), &errors);
+    }
+    Err(conflict(call, call.name(), &format!("Precondition failed: UID in precondition: {seen}, UID in object meta: {is}")))
 }

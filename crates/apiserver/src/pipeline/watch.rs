@@ -20,7 +20,7 @@ use crate::fairness::TELLING_ONE;
 use crate::metrics::{Counted, Labels};
 use crate::table::Resource;
 use crate::transport::body::Body;
-use crate::transport::negotiate::{Media, Shape, View};
+use crate::transport::negotiate::{META, Media, Shape, View};
 use crate::transport::response::{respond, status_json};
 use crate::transport::websocket::{Asked, Message};
 
@@ -288,7 +288,7 @@ impl Watcher {
             }
             (Some(_), false) => EventKind::Deleted,
         };
-        if self.headers && matches!(self.view.shape, Shape::Table(_)) {
+        if self.headers && matches!(self.view.shape, Shape::Table(_)) || self.view.meta != META {
             return self.encode(kind, &event.entry).map(Some);
         }
         let form = (kind, self.view.shape, self.view.media);
@@ -314,8 +314,8 @@ impl Watcher {
     fn bookmark(&self, revision: i64, initial: bool) -> Result<Bytes, StatusError> {
         let (api_version, kind) = match self.view.shape {
             Shape::Object => (self.resource.api_version.as_str(), self.resource.info().kind),
-            Shape::Metadata => ("meta.k8s.io/v1", "PartialObjectMetadata"),
-            Shape::Table(_) => ("meta.k8s.io/v1", "Table"),
+            Shape::Metadata => (self.view.meta, "PartialObjectMetadata"),
+            Shape::Table(_) => (self.view.meta, "Table"),
         };
         let mut object = json!({"kind": kind, "apiVersion": api_version, "metadata": {"resourceVersion": revision.to_string()}});
         match self.view.shape {
@@ -357,9 +357,8 @@ fn streaming(call: &Call, bookmarks: bool) -> Result<Option<bool>, StatusError> 
 }
 
 fn timeout(call: &Call) -> Result<Duration, StatusError> {
-    match call.query.text("timeoutSeconds").map(str::parse::<u64>) {
-        Some(Err(_)) => Err(StatusError::bad_request("timeoutSeconds: Invalid value: must be a number")),
-        Some(Ok(seconds)) if seconds > 0 => Ok(Duration::from_secs(seconds.min(7 * 24 * 3600))),
+    match call.query.number("timeoutSeconds")? {
+        Some(seconds) if seconds != 0 => Ok(Duration::from_secs(seconds.clamp(0, 7 * 24 * 3600).unsigned_abs())),
         // Between this and twice this, so that not all come back at once.
         _ => Ok(Duration::from_secs(call.core.options.min_request_timeout).mul_f64(1.0 + rand::random::<f64>())),
     }

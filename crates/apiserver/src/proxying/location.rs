@@ -1,7 +1,7 @@
 //! Paths of the kubelet's API for a pod's subresources (upstream: registry/core/pod/strategy.go). Pure.
 
-use api::StatusError;
 use api::core::v1::{Pod, PodSpec};
+use api::{FieldErrors, Path, StatusError};
 use serde_json::{Value, json};
 
 use crate::pipeline::Call;
@@ -76,6 +76,23 @@ pub fn query_of(options: &Value) -> String {
         }
     }
     pairs.join("&")
+}
+
+/// What may be asked of a log (ValidatePodLogOptions in pkg/apis/core/validation).
+pub fn check_log(pod: &str, query: &Query) -> Result<(), StatusError> {
+    let mut errors = FieldErrors::default();
+    let above_zero = "must be greater than 0";
+    for (name, least, why) in
+        [("tailLines", 0, "must be greater than or equal to 0"), ("limitBytes", 1, above_zero), ("sinceSeconds", 1, above_zero)]
+    {
+        if let Some(number) = query.number(name)?.filter(|number| *number < least) {
+            errors.invalid(&Path::new(name), number, why);
+        }
+    }
+    if query.text("sinceSeconds").is_some() && query.text("sinceTime").is_some() {
+        errors.forbidden(&Path::new("[]"), "at most one of `sinceTime` or `sinceSeconds` may be specified");
+    }
+    if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid("", "PodLogOptions", pod, &errors)) }
 }
 
 /// The kubelet's path with its query: `/exec/NS/POD/CONTAINER?command=ls&output=1`.

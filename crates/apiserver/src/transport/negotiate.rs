@@ -55,29 +55,33 @@ pub enum Shape {
     Metadata,
 }
 
+pub const META: &str = "meta.k8s.io/v1";
+
 /// How a response is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     pub media: Media,
     pub shape: Shape,
+    /// The version of Tables and of metadata alone.
+    pub meta: &'static str,
     pub pretty: bool,
     pub gzip: bool,
 }
 
 impl View {
-    pub const JSON: Self = Self { media: Media::Json, shape: Shape::Object, pretty: false, gzip: false };
+    pub const JSON: Self = Self { media: Media::Json, shape: Shape::Object, meta: META, pretty: false, gzip: false };
 
     /// `None`: nothing that the client accepts can be sent (406).
     /// `has_form`: whether the resource can be sent so.
     pub fn negotiate(headers: &HeaderMap, query: &Query, has_form: impl Fn(Media, Shape) -> bool) -> Option<Self> {
-        let accept = headers.get(ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("*/*");
-        let (media, shape) = match Media::parse(accept) {
-            Some(media) => Some((media, Shape::Object)).filter(|_| has_form(media, Shape::Object)),
-            None => clauses(accept).filter_map(|clause| supported(clause, query)).find(|(media, shape)| has_form(*media, *shape)),
+        let accept = headers.get(ACCEPT).and_then(|v| v.to_str().ok()).filter(|v| !v.is_empty()).unwrap_or("*/*");
+        let (media, shape, meta) = match Media::parse(accept) {
+            Some(media) => Some((media, Shape::Object, META)).filter(|_| has_form(media, Shape::Object)),
+            None => clauses(accept).filter_map(|clause| supported(clause, query)).find(|(media, shape, _)| has_form(*media, *shape)),
         }?;
         let encodings = headers.get(ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let gzip = encodings.split(',').any(|e| e.split(';').next().is_some_and(|name| name.trim() == "gzip"));
-        Some(Self { media, shape, pretty: media == Media::Json && is_pretty(headers, query), gzip })
+        Some(Self { media, shape, meta, pretty: media == Media::Json && is_pretty(headers, query), gzip })
     }
 }
 
@@ -95,7 +99,7 @@ fn clauses(accept: &str) -> impl Iterator<Item = &str> {
     list.into_iter().map(|(clause, _)| clause)
 }
 
-fn supported(clause: &str, query: &Query) -> Option<(Media, Shape)> {
+fn supported(clause: &str, query: &Query) -> Option<(Media, Shape, &'static str)> {
     let mut parts = clause.split(';').map(str::trim);
     let media = Media::parse(parts.next()?)?;
     let (mut kind, mut group, mut version) = ("", "", "");
@@ -108,11 +112,14 @@ fn supported(clause: &str, query: &Query) -> Option<(Media, Shape)> {
         }
     }
     if kind.is_empty() {
-        return Some((media, Shape::Object));
+        return Some((media, Shape::Object, META));
     }
-    if group != "meta.k8s.io" || version != "v1" {
-        return None;
-    }
+    let meta = match (group, version) {
+        ("meta.k8s.io", "v1") => META,
+        // In protobuf its lists are laid out otherwise.
+        ("meta.k8s.io", "v1beta1") if media != Media::Protobuf => "meta.k8s.io/v1beta1",
+        _ => return None,
+    };
     let shape = match kind {
         "Table" => Shape::Table(match query.get("includeObject") {
             Some("None") => Include::None,
@@ -122,7 +129,7 @@ fn supported(clause: &str, query: &Query) -> Option<(Media, Shape)> {
         "PartialObjectMetadata" | "PartialObjectMetadataList" => Shape::Metadata,
         _ => return None,
     };
-    Some((media, shape))
+    Some((media, shape, meta))
 }
 
 /// Upstream: isPrettyPrint in apiserver/pkg/endpoints/handlers/negotiation.
@@ -161,6 +168,7 @@ mod tests {
         check("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", Some((Media::Json, Shape::Metadata)));
         let both = "application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1;g=meta.k8s.io";
         check(both, Some((Media::Json, table)));
+        check("", Some((Media::Json, Shape::Object)));
         check("text/html", None);
     }
 }

@@ -1,5 +1,7 @@
 //! Query strings and path segments, percent-decoded.
 
+use api::StatusError;
+
 /// The parameters of a query string in their order.
 #[derive(Clone, Debug, Default)]
 pub struct Query(Vec<(String, String)>);
@@ -25,6 +27,11 @@ impl Query {
     /// The first value, unless it is empty.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.get(name).filter(|value| !value.is_empty())
+    }
+
+    pub fn number(&self, name: &str) -> Result<Option<i64>, StatusError> {
+        let parse = |text: &str| text.parse().map_err(|_| StatusError::bad_request(format!("{name}: Invalid value: must be a number")));
+        self.text(name).map(parse).transpose()
     }
 
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {

@@ -37,6 +37,15 @@ pub fn no_such_page() -> Response<Body> {
     text(404, "404 page not found\n")
 }
 
+/// For a path below a group that names nothing. Clients of built-in groups read a Status from it.
+pub fn not_in_group(group: &str) -> Response<Body> {
+    if kinds::rows().iter().any(|row| row.info().group == group) { status(&no_such_resource()) } else { no_such_page() }
+}
+
+pub fn no_such_resource() -> StatusError {
+    StatusError::new(Reason::NotFound, "the server could not find the requested resource")
+}
+
 /// The bytes of a Status.
 pub fn status_json(error: &StatusError) -> Bytes {
     error.0.encode().into()

@@ -23,6 +23,7 @@ mod overrides;
 mod policies;
 mod quota;
 mod reads;
+mod requests;
 mod resource_metrics;
 mod schemas;
 mod server;

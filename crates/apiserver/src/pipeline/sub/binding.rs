@@ -9,7 +9,7 @@ use kinds::Object;
 use super::super::body;
 use super::super::call::Call;
 use super::super::stages::{self, Step};
-use super::super::update::{Current, conflict, update_with};
+use super::super::update::{Current, check_uid, update_with};
 use super::super::write::{self, Ownership};
 use crate::admission::Operation;
 use crate::transport::body::Body;
@@ -25,6 +25,9 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
 }
 
 fn check(call: &Call, binding: &Binding) -> Result<(), StatusError> {
+    if binding.metadata.name.as_deref().unwrap_or_default() != call.name() {
+        return Err(StatusError::bad_request("name in URL does not match name in Binding object"));
+    }
     let mut errors = api::FieldErrors::default();
     let target = api::Path::new("target");
     if binding.target.kind.as_deref().is_some_and(|k| !k.is_empty() && k != "Node") {
@@ -36,23 +39,14 @@ fn check(call: &Call, binding: &Binding) -> Result<(), StatusError> {
     if !errors.is_empty() {
         return Err(StatusError::invalid("", "Binding", call.name(), &errors));
     }
-    let name = binding.metadata.name.as_deref().unwrap_or_default();
-    if name != call.name() {
-        return Err(StatusError::bad_request(format!("name in URL does not match name in Binding object: {} != {name}", call.name())));
-    }
     Ok(())
 }
 
 fn bound(call: &mut Call, current: &Current, binding: &Binding) -> Result<Box<dyn Object>, StatusError> {
     let mut pod = current.object.get::<Pod>().cloned().ok_or_else(|| StatusError::internal("a binding is for pods"))?;
     let name = call.name();
-    let refuse = |cause: String| Err(conflict(call, name, &cause));
-    if binding.metadata.uid.as_ref().is_some_and(|uid| !uid.is_empty() && Some(uid) != pod.metadata.uid.as_ref()) {
-        return refuse(format!(
-            "Precondition failed: UID in precondition: {:?}, UID in object meta: {:?}",
-            binding.metadata.uid, pod.metadata.uid
-        ));
-    }
+    let refuse = |cause: String| Err(StatusError::conflict("", "pods/binding", name, &cause));
+    check_uid(call, binding.metadata.uid.as_deref(), pod.metadata.uid.as_deref())?;
     if pod.metadata.deletion_timestamp.is_some() {
         return refuse(format!("pod {name} is being deleted, cannot be assigned to a host"));
     }

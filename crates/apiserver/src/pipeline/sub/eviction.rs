@@ -12,7 +12,8 @@ use http::Response;
 use kinds::proto::Envelope;
 use serde_json::Value;
 
-use super::super::call::{Call, dry_run};
+use super::super::call::Call;
+use super::super::options::dry_run;
 use super::super::stages::{self, Step};
 use super::super::update::{Current, Make, update_with};
 use super::super::write::{self, Ownership};
@@ -29,7 +30,7 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
         return Err(StatusError::bad_request("name in URL does not match name in Eviction object"));
     }
     let asked = eviction.delete_options.iter().flat_map(|options| options.dry_run.iter().flatten());
-    let dry = call.is_dry_run()? || dry_run(asked.map(String::as_str))?;
+    let dry = call.is_dry_run()? || dry_run(call, asked.map(String::as_str))?;
     let eviction = stages::admit_body(call, Step::new(Operation::Create, &name, dry), eviction).await?;
     let options = eviction.delete_options.unwrap_or_default();
     let entry = get::read(call, &name).await?.ok_or_else(|| call.not_found(&name))?;

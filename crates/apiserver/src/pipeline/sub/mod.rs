@@ -15,7 +15,7 @@ use super::call::Call;
 use super::{get, patch, update};
 use crate::transport::body::{Body, RequestBody};
 use crate::transport::negotiate::{Shape, View};
-use crate::transport::response::{method_not_allowed, no_such_page, respond};
+use crate::transport::response::{method_not_allowed, no_such_resource, respond};
 
 /// Subresources that stream: the request's body goes on to a kubelet, pod, node or service.
 pub fn is_connect(name: &str) -> bool {
@@ -35,7 +35,7 @@ pub fn prepare(call: &Call, new: &mut dyn Object, old: &dyn Object) {
 /// Everything below an object but `connect`.
 pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let name = call.subresource().to_owned();
-    let Some(known) = call.info().subresources.iter().find(|s| s.name == name) else { return Ok(no_such_page()) };
+    let Some(known) = call.info().subresources.iter().find(|s| s.name == name) else { return Err(no_such_resource()) };
     if !known.verbs.contains(&call.verb) {
         return Err(method_not_allowed());
     }
@@ -54,7 +54,7 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
 /// Streams.
 pub async fn connect(call: &mut Call, request: http::Request<RequestBody>) -> Result<Response<Body>, StatusError> {
     if !call.info().subresources.iter().any(|s| s.name == call.subresource()) {
-        return Ok(no_such_page());
+        return Err(no_such_resource());
     }
     crate::proxying::connect(call, request).await
 }

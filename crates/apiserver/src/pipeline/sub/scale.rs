@@ -5,15 +5,14 @@ use api::autoscaling::v1::Scale;
 use bytes::Bytes;
 use codec::Codec;
 use http::Response;
-use kinds::Object;
 use kinds::schema::Schema;
 use serde_json::{Value, json};
 
 use super::super::call::Call;
 use super::super::patch::{Patch, does_not_fit};
-use super::super::update::{Current, Updated, conflict, update_with};
+use super::super::update::{Current, Updated, check_place, check_uid, update_with};
 use super::super::write::Ownership;
-use super::super::{body, convert, get, text};
+use super::super::{body, convert, get, ownership, text};
 use super::reply;
 use crate::admission::scaled::{scale_of, with_scale};
 use crate::transport::body::Body;
@@ -30,22 +29,44 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
     let ownership = Ownership::Update(call.field_manager());
     let updated = if call.verb == "patch" {
         let patch = Patch::read(call, bytes)?;
+        let is_apply = matches!(patch, Patch::Apply(_));
         let make = &mut move |call: &mut Call, current: &Current| {
             let now = scale_of(current.object.object(), call.resource.row.scale()).encode_value();
             let wanted = match &patch {
                 Patch::Apply(config) => kinds::patch::json_merge(&now, config.to_string().as_bytes())?,
                 plain => plain.to(&now, "io.k8s.api.autoscaling.v1.Scale")?,
             };
-            scaled(call, current, &decode(call, wanted)?)
+            let mut object = scaled(call, current, decode(call, wanted)?)?;
+            if let Patch::Apply(config) = &patch {
+                object["metadata"]["managedFields"] = owners_after(call, current, config)?;
+            }
+            call.resource.row.from_value(&object).map_err(StatusError::internal)
         };
-        update_with(call, make, ownership).await?
+        update_with(call, make, if is_apply { Ownership::Applied } else { ownership }).await?
     } else {
         let wanted: Scale = body::typed(call, bytes, API_VERSION, "Scale")?;
-        update_with(call, &mut |call, current| scaled(call, current, &wanted), ownership).await?
+        let make = &mut |call: &mut Call, current: &Current| {
+            call.resource.row.from_value(&scaled(call, current, wanted.clone())?).map_err(StatusError::internal)
+        };
+        update_with(call, make, ownership).await?
     };
     let (Updated::Stored(entry) | Updated::Removed(entry)) = updated;
     let entry = convert::ready_one(&call.core.callouts, &call.resource, entry).await?;
     answer(call, &scale_of(convert::decode(&call.resource, &entry)?.as_ref(), call.resource.row.scale()))
+}
+
+/// The count of an applied Scale is applied to the object: it conflicts with those who own the field there.
+fn owners_after(call: &Call, current: &Current, scale: &Value) -> Result<Value, StatusError> {
+    let mut config = json!({});
+    if let Some(count) = scale.pointer("/spec/replicas") {
+        let names = call.resource.row.scale().spec_replicas.rsplit('/').filter(|name| !name.is_empty());
+        config = names.fold(count.clone(), |inner, name| json!({name: inner}));
+    }
+    config["apiVersion"] = call.resource.api_version.as_str().into();
+    config["kind"] = call.info().kind.into();
+    let mut live = current.object.to_value();
+    kinds::apply::put_owners(&mut live, current.object.owners());
+    Ok(ownership::apply(call, Some(&live), &config, &call.field_manager())?["metadata"]["managedFields"].take())
 }
 
 /// What a patch has made of a Scale. With another kind it is refused as what does not convert (apimachinery/pkg/runtime/scheme.go, conversion/converter.go).
@@ -84,7 +105,7 @@ fn answer(call: &Call, scale: &Scale) -> Result<Response<Body>, StatusError> {
     let age = kinds::printing::since(meta.creation_timestamp.as_ref(), base::clock::now());
     let table = json!({
         "kind": "Table",
-        "apiVersion": "meta.k8s.io/v1",
+        "apiVersion": call.view.meta,
         "metadata": {"resourceVersion": meta.resource_version},
         "columnDefinitions": [
             column("Name", "string", "name"),
@@ -92,23 +113,21 @@ fn answer(call: &Call, scale: &Scale) -> Result<Response<Body>, StatusError> {
             column("Available", "integer", ""),
             column("Age", "string", ""),
         ],
-        "rows": [{"cells": [meta.name, desired, available, age], "object": {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": meta}}],
+        "rows": [{"cells": [meta.name, desired, available, age], "object": {"kind": "PartialObjectMetadata", "apiVersion": call.view.meta, "metadata": meta}}],
     });
     reply(call, 200, &table)
 }
 
 /// The current object with the wanted count.
-fn scaled(call: &mut Call, current: &Current, wanted: &Scale) -> Result<Box<dyn Object>, StatusError> {
+fn scaled(call: &Call, current: &Current, mut wanted: Scale) -> Result<Value, StatusError> {
+    check_place(call, &mut wanted.metadata)?;
     let replicas = wanted.spec.as_ref().and_then(|s| s.replicas).unwrap_or(0);
     if replicas < 0 {
         let mut errors = api::FieldErrors::default();
         errors.invalid(&api::Path::new("spec").child("replicas"), replicas, "must be greater than or equal to 0");
         return Err(StatusError::invalid("autoscaling", "Scale", call.name(), &errors));
     }
-    let meta = current.object.meta();
-    if wanted.metadata.uid.as_ref().is_some_and(|uid| !uid.is_empty() && Some(uid) != meta.uid.as_ref()) {
-        return Err(conflict(call, call.name(), "Precondition failed: the UID of the scale is not that of the object"));
-    }
+    check_uid(call, wanted.metadata.uid.as_deref(), current.object.meta().uid.as_deref())?;
     let mut value = with_scale(current.object.object(), call.resource.row.scale(), &json!({"spec": {"replicas": replicas}}));
     match wanted.metadata.resource_version.as_deref().filter(|v| !v.is_empty()) {
         Some(version) => value["metadata"]["resourceVersion"] = Value::from(version),
@@ -118,5 +137,5 @@ fn scaled(call: &mut Call, current: &Current, wanted: &Scale) -> Result<Box<dyn 
             }
         }
     }
-    call.resource.row.from_value(&value).map_err(StatusError::internal)
+    Ok(value)
 }

@@ -18,7 +18,12 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     let entry = get::read(call, &name).await?.ok_or_else(|| call.not_found(&name))?;
     let object = convert::decode(&call.resource, &entry)?;
     let account = object.get::<ServiceAccount>().ok_or_else(|| StatusError::internal("tokens are for service accounts"))?;
-    request.metadata.name.get_or_insert_with(|| name.clone());
+    if let Some(other) = request.metadata.name.as_deref().filter(|other| !other.is_empty() && *other != name) {
+        let mut errors = api::FieldErrors::default();
+        errors.invalid(&api::Path::new("metadata").child("name"), other, "must match the service account name if specified");
+        return Err(StatusError::invalid("authentication.k8s.io", "TokenRequest", &name, &errors));
+    }
+    request.metadata.name = Some(name.clone());
     request.metadata.namespace = account.metadata.namespace.clone();
     let mut request = stages::admit_body(call, Step::new(Operation::Create, &name, call.is_dry_run()?), request).await?;
     call.core.auth.tokens.issue(account, &mut request).await?;
