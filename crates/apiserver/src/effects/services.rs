@@ -144,7 +144,7 @@ impl Services {
             if errors.is_empty() {
                 self.cluster_ips(spec, &held, &mut taken, &mut errors);
             }
-            self.node_ports(spec, &held, &mut taken, &mut errors);
+            self.node_ports(spec, old.is_none(), &held, &mut taken, &mut errors);
         }
         if !errors.is_empty() {
             return Err(StatusError::invalid("", "Service", &name, &errors));
@@ -186,7 +186,7 @@ impl Services {
         spec.cluster_ips = Some(ips);
     }
 
-    fn node_ports(&self, spec: &mut ServiceSpec, held: &Numbers, taken: &mut Taken, errors: &mut FieldErrors) {
+    fn node_ports(&self, spec: &mut ServiceSpec, is_new: bool, held: &Numbers, taken: &mut Taken, errors: &mut FieldErrors) {
         let wants = needs_node_ports(spec);
         let wants_health = needs_health_port(spec);
         let mut ports = spec.ports.take().unwrap_or_default();
@@ -195,11 +195,18 @@ impl Services {
             let path = Path::new("spec").child("ports").index(index).child("nodePort");
             self.take_port(port.node_port.unwrap_or(0), held, taken, &path, errors);
         }
+        // In a new Service one port for TCP and UDP is one port on the nodes as well.
+        let mut shared: Vec<(i32, Option<i32>)> = ports.iter().filter(|p| is_given(p)).map(|p| (p.port, p.node_port)).collect();
         for port in ports.iter_mut().filter(|p| wants && !is_given(p)) {
+            if let Some((_, number)) = shared.iter().find(|(own, _)| is_new && *own == port.port) {
+                port.node_port = *number;
+                continue;
+            }
             match self.ports.take_any() {
                 Ok(number) => {
                     taken.ports.push(number as u32);
                     port.node_port = i32::try_from(number).ok();
+                    shared.push((port.port, port.node_port));
                 }
                 Err(_) => errors.internal(&Path::new("spec").child("ports"), "failed to allocate a nodePort: range is full"),
             }
@@ -275,6 +282,14 @@ mod tests {
         let plain = reserve(&services, json!({"clusterIP": ip, "ports": [{"port": 80}, {"port": 81}]}), Some(&one)).unwrap();
         assert!(plain.spec.unwrap().ports.unwrap().iter().all(|p| p.node_port.is_none()));
         assert_eq!(services.ports.take(30001), Ok(()), "its ports are free again");
+    }
+
+    #[tokio::test]
+    async fn protocols_of_one_port_share_a_node_port() {
+        let ports = json!([{"port": 53}, {"port": 53, "protocol": "UDP"}, {"port": 1}, {"port": 1, "protocol": "UDP", "nodePort": 30001}]);
+        let made = reserve(&services(), json!({"type": "NodePort", "ports": ports}), None).unwrap();
+        let ports: Vec<i32> = made.spec.unwrap().ports.unwrap().iter().map(|p| p.node_port.unwrap()).collect();
+        assert_eq!(ports, [ports[0], ports[0], 30001, 30001]);
     }
 
     #[tokio::test]
