@@ -8,19 +8,20 @@ mod read;
 mod scan;
 pub mod text;
 mod types;
+mod unicode;
 mod write;
 
 use std::marker::PhantomData;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube_core::{DynamicObject, PartialObjectMeta, Resource, TypeMeta};
-use serde::de::DeserializeSeed;
 pub use serde_json::Error;
 use serde_json::Value;
 
 pub use self::part::{About, AnyPart, Fields, List, Map, Part, Slot, View, places};
 pub use self::quick::Manner;
 pub use self::scan::Cursor;
+pub use self::unicode::mended;
 
 /// A type that has JSON code of its own. Generic code asks for this, not for serde's traits.
 pub trait Codec: Sized {
@@ -55,12 +56,13 @@ fn fill(own: &mut dyn AnyPart, skipped: read::Skipped, json: &[u8]) -> Result<()
     }
     own.clear();
     let mut given = serde_json::Deserializer::from_slice(json);
-    read::without(own.slot(), skipped, &mut given)?;
-    given.end()
+    let Err(error) = read::root(own.slot(), skipped, &mut given).and_then(|()| given.end()) else { return Ok(()) };
+    own.clear();
+    fill(own, skipped, &mended(json).ok_or(error)?)
 }
 
 fn fill_from_value(own: Slot<'_>, value: &Value) -> Result<(), Error> {
-    own.deserialize(value)
+    read::root(own, &[], value)
 }
 
 impl View<'_> {

@@ -91,8 +91,7 @@ impl Manner {
                 Slot::Json(own) if name == "fieldsV1" => from.value().map(|value| *own = value),
                 slot => self.fill_without(slot, below, from),
             }
-        })?;
-        about.required.iter().all(|name| about.place(name).is_some_and(|at| seen >> at & 1 == 1)).then_some(())
+        })
     }
 
     fn list(self, own: &mut dyn List, from: &mut Cursor<'_>) -> Option<()> {

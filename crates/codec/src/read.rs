@@ -25,7 +25,7 @@ impl<'de> DeserializeSeed<'de> for Slot<'_> {
             Self::Quantity(own) => read(own, given),
             Self::IntOrString(own) => read(own, given),
             Self::Json(own) => read(own, given),
-            Self::Fields(own) => given.deserialize_map(OfFields(own, &[])),
+            Self::Fields(own) => given.deserialize_map(OfFields { own, skipped: &[], is_root: false }),
             Self::List(own) => given.deserialize_seq(OfList(own)),
             Self::Map(own) => given.deserialize_map(OfMap(own)),
             Self::Choice(own) => given.deserialize_any(OfChoice(own)),
@@ -36,10 +36,14 @@ impl<'de> DeserializeSeed<'de> for Slot<'_> {
 /// The names down to a field that is passed over although the type has it.
 pub type Skipped = &'static [&'static str];
 
-/// Fills a slot, but for one field.
-pub fn without<'de, D: Deserializer<'de>>(slot: Slot<'_>, skipped: Skipped, given: D) -> Result<(), D::Error> {
+/// Fills a whole object, but for one field. Only here must apiVersion and kind be those of the type: Go does not look at them further in.
+pub fn root<'de, D: Deserializer<'de>>(slot: Slot<'_>, skipped: Skipped, given: D) -> Result<(), D::Error> {
+    without(slot, skipped, true, given)
+}
+
+fn without<'de, D: Deserializer<'de>>(slot: Slot<'_>, skipped: Skipped, is_root: bool, given: D) -> Result<(), D::Error> {
     match slot {
-        Slot::Fields(own) => given.deserialize_map(OfFields(own, skipped)),
+        Slot::Fields(own) => given.deserialize_map(OfFields { own, skipped, is_root }),
         slot => slot.deserialize(given),
     }
 }
@@ -89,7 +93,7 @@ impl<'de, P: Place> Visitor<'de> for Nullable<P> {
 
     fn visit_some<D: Deserializer<'de>>(mut self, given: D) -> Result<(), D::Error> {
         let skipped = self.0.skipped();
-        without(self.0.slot(), skipped, given)
+        without(self.0.slot(), skipped, false, given)
     }
 }
 
@@ -129,42 +133,41 @@ impl Place for Entry<'_> {
     }
 }
 
-struct OfFields<'f>(&'f mut dyn Fields, Skipped);
+struct OfFields<'f> {
+    own: &'f mut dyn Fields,
+    skipped: Skipped,
+    is_root: bool,
+}
 
 impl<'de> Visitor<'de> for OfFields<'_> {
     type Value = ();
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(self.0.about().name)
+        to.write_str(self.own.about().name)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut given: A) -> Result<(), A::Error> {
-        let about = self.0.about();
-        let (mut next, mut missing) = (0, about.required.len());
+        let (about, mut next) = (self.own.about(), 0);
         while let Some(name) = given.next_key_seed(Names { about, next })? {
             match name {
                 Name::Field(at) => {
                     next = at + 1;
-                    missing -= usize::from(about.required.contains(&about.fields[at]));
-                    match self.1 {
+                    match self.skipped {
                         [last] if *last == about.fields[at] => drop(given.next_value::<IgnoredAny>()?),
-                        [first, rest @ ..] if *first == about.fields[at] => given.next_value_seed(Nullable(Field(self.0, at, rest)))?,
-                        _ => given.next_value_seed(Nullable(Field(self.0, at, &[])))?,
+                        [first, rest @ ..] if *first == about.fields[at] => given.next_value_seed(Nullable(Field(self.own, at, rest)))?,
+                        _ => given.next_value_seed(Nullable(Field(self.own, at, &[])))?,
                     }
                 }
                 Name::Constant(expected) => {
-                    let text: String = given.next_value()?;
-                    if text != expected {
+                    let text = given.next_value::<Option<String>>()?.unwrap_or_default();
+                    if self.is_root && !text.is_empty() && text != expected {
                         return Err(A::Error::invalid_value(Unexpected::Str(&text), &expected));
                     }
                 }
                 Name::Other => drop(given.next_value::<IgnoredAny>()?),
             }
         }
-        match about.required.first() {
-            Some(name) if missing > 0 => Err(A::Error::missing_field(name)),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 }
 

@@ -1,10 +1,11 @@
 //! k8s-openapi's own code, which is serde's, is the measure.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Pod, Secret};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde_json::json;
 
 use super::*;
@@ -53,7 +54,6 @@ fn what_is_wrong_is_refused_in_the_same_words() {
     for body in [
         json!({"spec": 5}),
         json!({"kind": "Node"}),
-        json!({"apiVersion": null}),
         json!({"spec": {"containers": {}}}),
         json!({"spec": {"containers": ["a"]}}),
         json!({"spec": {"priority": 5_000_000_000_i64}}),
@@ -64,7 +64,6 @@ fn what_is_wrong_is_refused_in_the_same_words() {
         check::<Pod>(&body);
     }
     check::<Secret>(&json!({"data": {"a": "?"}}));
-    check::<Condition>(&json!({"type": "a"}));
     check::<JSONSchemaProps>(&json!({"items": true, "additionalProperties": {}}));
     check::<JSONSchemaProps>(&json!({"additionalProperties": []}));
     assert!(Pod::decode(b"{} {}").is_err());
@@ -76,6 +75,29 @@ fn null_is_the_zero_of_its_type() {
     assert_eq!(map.encode_value(), json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}, "data": {"a": ""}}));
     let pod = Pod::decode(br#"{"spec": {"containers": [null, {"args": ["x", null]}]}}"#).expect("a pod");
     assert_eq!(pod.encode_value()["spec"]["containers"], json!([{"name": ""}, {"name": "", "args": ["x", ""]}]));
+}
+
+#[test]
+fn what_go_takes_is_taken() {
+    let condition = Condition::decode(br#"{"type": "a"}"#).expect("a condition");
+    assert_eq!(condition.encode_value()["lastTransitionTime"], "0001-01-01T00:00:00Z");
+    let claims = json!([{"apiVersion": "", "kind": null}, {"apiVersion": "apps/v1", "kind": "Claim"}]);
+    let set = json!({"apiVersion": "", "kind": null, "spec": {"volumeClaimTemplates": claims}});
+    let read = StatefulSet::decode(set.to_string().as_bytes()).expect("a set");
+    assert_eq!(StatefulSet::decode_value(&set).expect("a set"), read);
+    assert_eq!(read.encode_value()["spec"]["volumeClaimTemplates"][1]["kind"], "PersistentVolumeClaim");
+}
+
+#[test]
+fn what_is_no_letter_is_replaced() {
+    let check = |text: &[u8], expected: &str| {
+        let map = ConfigMap::decode(&[br#"{"data": {"a": ""#, text, br#""}}"#].concat()).expect(expected);
+        assert_eq!(map.data.expect("data")["a"], expected);
+    };
+    check(b"a\xffb\xe2\x82", "a\u{fffd}b\u{fffd}\u{fffd}");
+    check(br"\udcff\ud83d\ude00\ud83d\u0041\\ud800\ud83d", "\u{fffd}\u{1f600}\u{fffd}A\\ud800\u{fffd}");
+    assert!(ConfigMap::decode(b"{\"data\": \xff}").is_err());
+    assert!(ConfigMap::decode(br#"{"data": {"a": "\ud8"#).is_err());
 }
 
 #[test]

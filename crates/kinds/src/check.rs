@@ -69,20 +69,24 @@ pub fn flawless<T: Codec + Default>(json: &[u8]) -> Option<T> {
 
 /// Checks a body against the schema of its kind. What is not JSON at all is left to the decoder's own error: problems up to there are told.
 pub fn check(json: &[u8], schema: Schema<'_>) -> FieldCheck {
-    run(&mut serde_json::Deserializer::from_slice(json), schema)
+    let (found, is_read) = run(&mut serde_json::Deserializer::from_slice(json), schema);
+    let mended = if is_read { None } else { codec::mended(json) };
+    // No value can be made of such a text, so it cannot be loosened: the decoder gets it as it is.
+    mended.map_or(found, |json| FieldCheck { is_loose: false, ..run(&mut serde_json::Deserializer::from_slice(&json), schema).0 })
 }
 
 /// Checks an object that a patch made. Duplicates are gone by then.
 pub fn check_value(object: &Value, schema: Schema<'_>) -> FieldCheck {
-    run(object, schema)
+    run(object, schema).0
 }
 
-fn run<'de>(deserializer: impl Deserializer<'de>, schema: Schema<'_>) -> FieldCheck {
+/// With whether it was read to its end.
+fn run<'de>(deserializer: impl Deserializer<'de>, schema: Schema<'_>) -> (FieldCheck, bool) {
     let mut state = State { found: FieldCheck::default(), is_decided: false, path: String::new(), go_path: String::new() };
     let at = At { schema: Some(schema), owner: "", is_element: false };
     // An error here is one of syntax or depth, and the decoder meets it as well.
-    let _ = Walk { state: &mut state, at }.deserialize(deserializer);
-    state.found
+    let is_read = Walk { state: &mut state, at }.deserialize(deserializer).is_ok();
+    (state.found, is_read)
 }
 
 struct State {
@@ -497,6 +501,12 @@ mod tests {
             assert_eq!(secret(json), FieldCheck { is_loose, ..FieldCheck::default() }, "{json}");
         }
         assert_eq!(secret(r#"{"data":{"word":"plain text"}}"#).type_error.unwrap(), "illegal base64 data at input byte 5");
+    }
+
+    #[test]
+    fn the_check_goes_on_behind_what_is_no_letter() {
+        let found = deployment(r#"{"metadata":{"name":"\udcff","labels":{"a":null}},"spec":{"foo":1}}"#);
+        assert_eq!(found, FieldCheck { problems: vec![(Problem::Unknown, "spec.foo".to_owned())], ..FieldCheck::default() });
     }
 
     #[test]
