@@ -1,9 +1,10 @@
-//! An object as Go would write it: without empty lists and maps and the zeros that it leaves out, and with those that it always writes. The same
-//! object is to have the same bytes here, or `kubectl diff` shows `labels: {}`. Must not touch pointers, where empty means something.
+//! An object as Go would write it: without empty lists and maps and the zeros that it leaves out, with those that it always writes, with canonical
+//! quantities. The same object is to have the same bytes here, or `kubectl diff` shows `labels: {}`. Must not touch pointers, where empty means something.
 
 use serde_json::Value;
 
 use crate::facts::{Field, Shape, Special};
+use crate::scalars;
 use crate::schema::Schema;
 
 pub(crate) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
@@ -35,14 +36,13 @@ pub fn as_go(value: &mut Value, schema: Schema<'_>) {
     match (value, shape) {
         (Value::Object(fields), Shape::Type(id)) if id.facts().special == Special::None => {
             let facts = id.facts();
-            let is_meta = facts.name == OBJECT_META;
             // Both are in the order of their names: one walk finds all.
             let mut known = facts.fields.iter().peekable();
             fields.retain(|name, value| {
                 while known.next_if(|field| field.name < name.as_str()).is_some() {}
                 let Some(field) = known.next_if(|field| field.name == name) else { return true };
                 as_go(value, Schema::Built { shape: field.shape, field: Some(field) });
-                !(is_omitted(field, value) || is_meta && value.as_str() == Some(""))
+                !is_omitted(field, value)
             });
             for field in facts.fields.iter().filter(|field| field.is_value) {
                 if !fields.contains_key(field.name) {
@@ -52,6 +52,8 @@ pub fn as_go(value: &mut Value, schema: Schema<'_>) {
                 }
             }
         }
+        (Value::String(text), _) if shape.is_quantity() => scalars::canonicalize(text),
+        (value @ Value::Number(_), _) if shape.is_quantity() => *value = scalars::canonical_quantity(&value.to_string()).into(),
         (Value::Object(entries), Shape::Map(inner)) => {
             entries.values_mut().for_each(|value| as_go(value, Schema::Built { shape: *inner, field: None }));
         }
@@ -97,6 +99,30 @@ mod tests {
             json!({"containers": [{"name": "c", "resources": {}}], "volumes": [{"name": "v", "emptyDir": {}}]}),
         );
         check("io.k8s.api.apps.v1.DeploymentStatus", json!({"updatedReplicas": 0, "replicas": 2}), json!({"replicas": 2}));
+    }
+
+    #[test]
+    fn zeros_go_unless_they_are_behind_a_pointer() {
+        let spec = json!({"storageClassName": "", "volumeAttributesClassName": "", "claimRef": {"uid": ""}});
+        check("io.k8s.api.core.v1.PersistentVolumeSpec", spec, json!({"volumeAttributesClassName": "", "claimRef": {}}));
+        check("io.k8s.api.core.v1.EndpointPort", json!({"name": "", "port": 0}), json!({"port": 0}));
+        check("io.k8s.api.discovery.v1.EndpointPort", json!({"name": ""}), json!({"name": ""}));
+        check("io.k8s.api.discovery.v1.Endpoint", json!({}), json!({"conditions": {}}));
+        let schema = json!({"id": "", "nullable": false, "minimum": 0, "minLength": 0});
+        let name = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
+        check(name, schema, json!({"minimum": 0, "minLength": 0}));
+        // Its controller answers those that have no status.
+        let request = json!({"metadata": {}, "spec": {"driver": "d"}});
+        check("io.k8s.api.resource.v1alpha3.ResourcePoolStatusRequest", request.clone(), request);
+    }
+
+    #[test]
+    fn quantities_are_canonical() {
+        check(
+            "io.k8s.api.resource.v1.CapacityRequirements",
+            json!({"requests": {"a": "1.5", "b": "0.0001", "c": 0.5, "d": 1000, "e": "1024Mi", "f": "lots"}}),
+            json!({"requests": {"a": "1500m", "b": "100u", "c": "500m", "d": "1k", "e": "1Gi", "f": "lots"}}),
+        );
     }
 
     #[test]

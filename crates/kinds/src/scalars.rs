@@ -1,6 +1,8 @@
 //! Texts that stand for something else in JSON (bytes, times, quantities): what Go's decoder takes, and its words for what it refuses.
 //! People search for these words. Must not know where the text is from.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
@@ -56,6 +58,21 @@ fn illegal_byte(text: &[u8]) -> Option<usize> {
 /// `None`: the text is a quantity.
 pub fn quantity_error(text: &str) -> Option<String> {
     api::quantity::parse(text.trim()).err().map(|error| error.to_string())
+}
+
+/// `1500m` of `1.5`; the text itself where it is no quantity.
+pub fn canonical_quantity(text: &str) -> Cow<'_, str> {
+    if api::quantity::is_plainly_canonical(text) {
+        return text.into();
+    }
+    api::quantity::parse(text.trim()).map_or(text.into(), |amount| amount.to_string().into())
+}
+
+/// The same in place.
+pub fn canonicalize(quantity: &mut String) {
+    if let Cow::Owned(canonical) = canonical_quantity(quantity) {
+        *quantity = canonical;
+    }
 }
 
 /// `None`: the text is a time, or Go would not say what is wrong with it.

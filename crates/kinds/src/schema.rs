@@ -119,7 +119,7 @@ fn merge_of_built(shape: Shape, field: Option<&'static Field>) -> Merge<'static>
                 Special::None if field.is_some_and(|f| f.is_atomic) => Merge::Leaf,
                 Special::None if facts.is_atomic && !field.is_some_and(|f| f.is_granular) => Merge::Leaf,
                 Special::None => Merge::Object,
-                Special::Quantity | Special::IntOrString | Special::Time | Special::MicroTime => Merge::Leaf,
+                Special::Quantity | Special::IntOrString | Special::Time | Special::MicroTime | Special::RawExtension => Merge::Leaf,
                 _ => Merge::Deduced,
             }
         }
@@ -233,7 +233,7 @@ mod tests {
         let list = json!({"type": "array", "x-kubernetes-preserve-unknown-fields": true, "items": {"type": "object"}});
         assert!(Schema::Structural(&list).item().child("any").is_some());
         let raw = Schema::of("io.k8s.apimachinery.pkg.runtime.RawExtension").unwrap();
-        assert!(matches!(raw.merge(), Merge::Deduced) && raw.child("any").is_some());
+        assert!(matches!(raw.merge(), Merge::Leaf) && raw.child("any").is_some());
         assert!(Schema::of_kind("policy/v1", "Eviction").is_some() && Schema::of_kind("v1", "Binding").is_some());
     }
 }

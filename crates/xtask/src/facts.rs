@@ -72,14 +72,14 @@ fn join(messages: &BTreeMap<String, Message>, schemas: &BTreeMap<String, Value>,
         let properties = schema["properties"].as_object().context("checked by is_opaque")?;
         for (property, shape) in properties {
             let mut line = field_line(name, property, shape, fields.get(property), overlay);
-            if is_type_meta("kind", properties)
+            let is_part = is_type_meta("kind", properties)
                 && matches!(property.as_str(), "metadata" | "spec" | "status")
-                && shape.get("$ref").is_some()
-            {
-                line.flags.push_str(" value");
-            }
+                && shape.get("$ref").is_some();
             // What must be there has no omitempty, as a rule. Lists are not told: without any item Go writes null, our types an empty list.
-            if is_required(schema, property) && SCALARS.contains(&line.shape.as_str()) && !line.flags.contains("omitzero") {
+            let is_written = is_required(schema, property) && SCALARS.contains(&line.shape.as_str()) && !line.flags.contains(" omitzero");
+            if line.flags.contains(" pointer") {
+                line.flags = line.flags.replace(" pointer", "");
+            } else if (is_part || is_written) && !line.flags.contains(" value") {
                 line.flags.push_str(" value");
             }
             if line.number.is_empty() && !overlay.has_no_protobuf(name) && !is_type_meta(property, properties) {

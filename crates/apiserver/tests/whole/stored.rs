@@ -96,6 +96,45 @@ async fn a_put_makes_a_lease_again_that_is_gone_from_the_store() {
     tasks.stop();
 }
 
+/// Earlier versions stored zeros that Go leaves out, and quantities as they came.
+#[tokio::test]
+async fn what_was_stored_with_zeros_is_not_changed_by_being_sent_again() {
+    let tasks = base::Tasks::new();
+    let request = json!({"name": "r", "exactly": {"deviceClassName": "c", "allocationMode": "All", "count": 0, "capacity": {"requests": {"a": "1.5"}}}});
+    let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.0.0.1"], "targetRef": {"name": "p", "uid": ""}}]});
+    let binding = json!({"roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r"},
+        "subjects": [{"apiGroup": "", "kind": "ServiceAccount", "name": "s", "namespace": "default"}]});
+    let cases = [
+        ("resource.k8s.io/v1", "ResourceClaim", "resourceclaims", json!({"spec": {"devices": {"requests": [request]}}})),
+        ("discovery.k8s.io/v1", "EndpointSlice", "endpointslices", slice),
+        ("rbac.authorization.k8s.io/v1", "RoleBinding", "rolebindings", binding),
+    ];
+    let stored = |(version, kind, _, rest): &(&str, &str, &str, Value)| {
+        let metadata =
+            json!({"name": "a", "namespace": "default", "uid": "u", "generation": 1, "creationTimestamp": "2026-01-02T03:04:05Z"});
+        format!(r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{metadata},{}"#, &rest.to_string()[1..])
+    };
+    let objects = cases.iter().map(|case| (format!("/registry/{}/default/a", case.2), stored(case).into_bytes()));
+    let (service, _engine) = server(objects.collect(), &tasks).await;
+    for case in &cases {
+        let path = format!("/apis/{}/namespaces/default/{}/a", case.0, case.2);
+        let send = async |method: &str, form: &str, body: String| {
+            let request = Request::builder().method(method).uri(&path).header("content-type", form);
+            let response = service.clone().oneshot(request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap();
+            let answer: Value = serde_json::from_slice(&response.into_body().collect().await.unwrap().to_bytes()).unwrap();
+            assert_eq!(answer["metadata"]["generation"], 1, "{answer}");
+            answer
+        };
+        let before = get(&service, &path).await.1;
+        assert_eq!(send("PUT", "application/json", before.to_string()).await, before);
+        assert_eq!(send("PATCH", "application/merge-patch+json", case.3.to_string()).await, before);
+        let label = json!([{"op": "add", "path": "/metadata/labels", "value": {"a": "b"}}]);
+        let after = send("PATCH", "application/json-patch+json", label.to_string()).await.to_string();
+        assert!(!after.contains(r#":"""#) && !after.contains("1.5") && !after.contains(r#""count""#), "{after}");
+    }
+    tasks.stop();
+}
+
 /// What is not at rest here, and what a server fills in for the asker.
 fn at_rest(mut object: Value) -> Value {
     for name in ["resourceVersion", "selfLink"] {

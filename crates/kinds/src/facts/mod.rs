@@ -132,6 +132,11 @@ impl Shape {
         }
     }
 
+    #[inline]
+    pub fn is_quantity(self) -> bool {
+        matches!(self, Self::Type(id) if id.facts().special == Special::Quantity)
+    }
+
     /// Go's zero of the type as it writes it: what a null leaves in a list or map, and what a field has that is always written.
     pub fn zero(self) -> &'static Value {
         static NULL: Value = Value::Null;

@@ -72,10 +72,7 @@ fn field_value(field: &'static Field, wire: Wire<'_>, found: &mut Object, depth:
 /// Whether Go's JSON would not have this zero.
 fn is_left_out(field: &Field, value: &Value) -> bool {
     match value {
-        // An empty string that means something is rare: such fields are pointers in Go.
-        Value::String(text) if text.is_empty() => {
-            !field.is_value && !matches!(field.name, "storageClassName" | "volumeAttributesClassName")
-        }
+        Value::String(text) => field.omits_zero && text.is_empty(),
         Value::Bool(false) => field.omits_zero,
         Value::Number(number) => field.omits_zero && number.as_i64() == Some(0),
         _ => false,

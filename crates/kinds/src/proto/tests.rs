@@ -86,6 +86,15 @@ fn what_go_writes_and_json_does_not_have_is_left_out() {
 }
 
 #[test]
+fn a_pointer_to_an_empty_text_is_kept() {
+    let source = json!({"apiGroup": "", "kind": "PersistentVolumeClaim", "name": "a"});
+    let claim = |spec: Value| json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": spec});
+    let bytes = from_value(&claim(json!({"dataSource": source, "storageClassName": "", "volumeName": ""}))).unwrap();
+    assert_eq!(to_value(&bytes).unwrap(), claim(json!({"dataSource": source, "storageClassName": ""})));
+    round_trip(json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "ports": [{"name": ""}]}));
+}
+
+#[test]
 fn errors_say_what_is_wrong() {
     assert_eq!(to_json(b"{}"), Err(ProtoError::NoPrefix));
     assert_eq!(to_json(b"k8s\0\x0a"), Err(ProtoError::Malformed(Malformed)));

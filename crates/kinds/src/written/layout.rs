@@ -14,7 +14,6 @@ pub struct Layout {
     pub fields: Box<[&'static Field]>,
     /// Places of the fields that Go always writes.
     pub always: u64,
-    is_meta: bool,
     /// Of an object's own metadata: the store knows the version, nobody uses the link, and the list of owners lies beside the object.
     apart: u64,
 }
@@ -38,7 +37,7 @@ impl Layout {
         let (always, is_meta) = (bits(&|field| field.is_value), facts.name == OBJECT_META);
         let apart = bits(&|field| is_meta && matches!(field.name, "resourceVersion" | "selfLink" | "managedFields"));
         let is_whole = always.count_ones() as usize == facts.fields.iter().filter(|field| field.is_value).count();
-        (is_whole && facts.special == Special::None).then_some(Self { about, fields, always, is_meta, apart })
+        (is_whole && facts.special == Special::None).then_some(Self { about, fields, always, apart })
     }
 
     /// What Go writes where the type has this.
@@ -49,8 +48,7 @@ impl Layout {
             View::None => true,
             View::List(list) => !field.is_value && list.is_empty(),
             View::Map(map) => !field.is_value && map.is_empty(),
-            View::Bool(false) | View::Int(0) => field.omits_zero,
-            View::Text("") => field.omits_zero || self.is_meta,
+            View::Bool(false) | View::Int(0) | View::Text("") => field.omits_zero,
             View::Bytes(bytes) => field.omits_zero && bytes.0.is_empty(),
             View::Json(value) => omit::is_omitted(field, value),
             _ => false,

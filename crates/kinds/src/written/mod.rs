@@ -14,9 +14,10 @@ pub(crate) use self::layout::{Layout, Seen, Struct};
 use crate::apply::Owners;
 use crate::facts::{Shape, Special};
 use crate::row::Object;
+use crate::scalars::{canonical_quantity, canonicalize};
 use crate::schema::Schema;
 
-/// Whether a stored object has nothing that Go would have left out: earlier versions of us began each with its apiVersion.
+/// Whether a stored object was written from its parts: the first versions of us began each with its apiVersion. It may still have zeros that `settle` takes out.
 pub fn is_as_go(json: &[u8]) -> bool {
     json.starts_with(br#"{"kind":"#)
 }
@@ -63,6 +64,7 @@ pub(crate) fn write(out: &mut String, seen: Seen<'_>, shape: Shape) {
             map.each(&mut |key, view| write(write_key(out, key), Seen::Is(view), *shape));
             out.push('}');
         }
+        (Seen::Is(View::Text(text)), _) if shape.is_quantity() => write_text(out, &canonical_quantity(text)),
         (Seen::Zero, _) if shape.zero().is_null() => out.push_str("null"),
         (Seen::Is(View::Fields(_)) | Seen::Zero | Seen::Absent, _) => View::Json(&seen.to_value(shape).unwrap_or_default()).write(out),
         (Seen::Is(view), _) => view.write(out),
@@ -101,13 +103,15 @@ pub(crate) fn is_same(one: Seen<'_>, other: Seen<'_>, shape: Shape) -> bool {
         // Every new object is compared with zeros.
         (Seen::Zero, Seen::Is(view)) | (Seen::Is(view), Seen::Zero) => match view {
             View::List(_) | View::Map(_) | View::Time(_) | View::MicroTime(_) => return false,
-            View::Text(text) => return shape.zero() == text,
+            View::Text(text) if !shape.is_quantity() => return shape.zero() == text,
             View::Fields(fields) if let Some(value) = Struct::of(fields, shape) => return same_structs(value, value.zero()),
             _ => return by_values(),
         },
     };
     match (this, that, shape) {
-        (View::Text(this), View::Text(that), _) => this == that,
+        (View::Text(this), View::Text(that), _) => {
+            this == that || shape.is_quantity() && canonical_quantity(this) == canonical_quantity(that)
+        }
         (View::Int(this), View::Int(that), _) => this == that,
         (View::Bool(this), View::Bool(that), _) => this == that,
         (View::Bytes(this), View::Bytes(that), _) => this == that,
@@ -159,7 +163,7 @@ pub(crate) fn settle_fields(fields: &mut dyn Fields, shape: Shape, only: u64) ->
     for at in places((fields.given() | layout.always) & only) {
         let shape = layout.fields[at].shape;
         match layout.seen(at, fields.field(at)) {
-            Seen::Is(View::Text(_) | View::Int(_) | View::Bool(_)) => {}
+            Seen::Is(View::Text(_) | View::Int(_) | View::Bool(_)) if !shape.is_quantity() => {}
             Seen::Is(_) => settle_slot(fields.field_mut(at)?.slot(), shape)?,
             Seen::Absent => fields.field_mut(at)?.clear(),
             Seen::Zero if shape.zero().is_null() => {}
@@ -184,6 +188,7 @@ fn settle_slot(slot: Slot<'_>, shape: Shape) -> Option<()> {
             map.each_slot(&mut |slot| settled = settled.and_then(|()| settle_slot(slot, *shape)));
             settled?;
         }
+        (Slot::Quantity(amount), _) => canonicalize(&mut amount.0),
         (Slot::Time(time), _) => time.0 = cut(time.0, SECOND),
         (Slot::MicroTime(time), _) => time.0 = cut(time.0, MICROSECOND),
         _ => {}

@@ -11,7 +11,7 @@ pub struct Extra {
     pub markers: Vec<String>,
 }
 
-/// Lines of the file: `TYPE FIELD [=NUMBER] [MARKER...]`, `TYPE atomic`, `TYPE json` (a type without protobuf form).
+/// Lines of the file: `TYPE FIELD [=NUMBER] [MARKER...]`, `TYPE FLAG: FIELD...`, `TYPE atomic`, `TYPE json` (a type without protobuf form).
 #[derive(Default)]
 pub struct Overlay {
     fields: BTreeMap<(String, String), Extra>,
@@ -28,6 +28,11 @@ impl Overlay {
             match words.next().with_context(|| format!("{line}: no field"))? {
                 "atomic" => overlay.atomic.push(name),
                 "json" => overlay.json_only.push(name),
+                word if let Some(flag) = word.strip_suffix(':') => {
+                    words.for_each(|field| {
+                        overlay.fields.entry((name.clone(), field.to_owned())).or_default().markers.push(flag.to_owned())
+                    });
+                }
                 field => {
                     let extra = overlay.fields.entry((name, field.to_owned())).or_default();
                     for word in words {
