@@ -115,12 +115,14 @@ impl fmt::Display for FieldError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldErrors(pub Vec<FieldError>);
 
-/// One as it is, several in brackets, as upstream joins them.
+/// One as it is, several in brackets and each text once, as upstream joins them.
 impl fmt::Display for FieldErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.as_slice() {
-            [one] => write!(f, "{one}"),
-            all => write!(f, "[{}]", all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")),
+        let mut seen = std::collections::BTreeSet::new();
+        let texts: Vec<String> = self.0.iter().map(ToString::to_string).filter(|text| seen.insert(text.clone())).collect();
+        match texts.as_slice() {
+            [one] => f.write_str(one),
+            all => write!(f, "[{}]", all.join(", ")),
         }
     }
 }
@@ -229,6 +231,14 @@ shown_plain!(i32, i64, u16, u32, u64, usize, bool);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_same_is_said_once() {
+        let mut errors = FieldErrors::default();
+        errors.required(&Path::new("a"), "");
+        errors.required(&Path::new("a"), "");
+        assert_eq!(errors.to_string(), "a: Required value");
+    }
 
     #[test]
     fn prints_as_upstream_prints() {

@@ -37,7 +37,19 @@ pub fn pull_policy(image: &str) -> &'static str {
         true => image.split('@').next().and_then(tag) == Some("latest"),
         false => tag(image).is_none_or(|tag| tag == "latest"),
     };
-    if is_latest { "Always" } else { "IfNotPresent" }
+    if is_latest && is_name(image) { "Always" } else { "IfNotPresent" }
+}
+
+/// Whether it can be an image's name. A placeholder like `IMAGE` is not, and its policy stays when the real name comes.
+fn is_name(image: &str) -> bool {
+    let image = image.split('@').next().unwrap_or(image);
+    let (host, path) = image.split_once('/').unwrap_or(("", image));
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_segment = |segment: &str| {
+        segment.starts_with(is_plain) && segment.ends_with(is_plain) && segment.chars().all(|c| is_plain(c) || matches!(c, '.' | '_' | '-'))
+    };
+    host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ':' | '[' | ']'))
+        && path.trim_end_matches(":latest").split('/').all(is_segment)
 }
 
 /// The part after the colon of the last path segment.
@@ -94,6 +106,10 @@ mod tests {
         for (image, expected) in [
             ("nginx", "Always"),
             ("nginx:latest", "Always"),
+            ("A.io/b_c/d", "Always"),
+            ("IMAGE", "IfNotPresent"),
+            ("${REGISTRY}/a", "IfNotPresent"),
+            ("", "IfNotPresent"),
             ("nginx:1.2", "IfNotPresent"),
             ("host:5000/nginx", "Always"),
             ("host:5000/nginx:1", "IfNotPresent"),

@@ -6,6 +6,7 @@ use api::core::v1::{Container, PodSpec};
 use api::{Quantity, quantity};
 
 use super::{containers, resource_list, set, set_text, volumes};
+use crate::validation::pod_resources;
 
 /// What Pods and templates have in common.
 pub fn pod_spec(spec: &mut PodSpec) {
@@ -77,20 +78,23 @@ fn requests_from_limits(limits: Option<&ResourceList>, requests: &mut Option<Res
     }
 }
 
-/// Requests of the pod as a whole, where it has limits: those of its containers together, else the limit (KEP-2837).
+/// Requests of the pod as a whole, where it has limits: what its containers need at once, else the limit (KEP-2837).
 fn pod_requests(spec: &mut PodSpec) {
     let Some(limits) = spec.resources.as_ref().and_then(|resources| resources.limits.clone()) else { return };
-    let sum = |name: &str| -> Option<quantity::Amount> {
-        let requests = spec.containers.iter().filter_map(|container| container.resources.as_ref()?.requests.as_ref()?.get(name));
-        let amounts: Vec<_> = requests.filter_map(|amount| quantity::parse(&amount.0).ok()).collect();
-        if amounts.is_empty() { None } else { Some(amounts.into_iter().sum()) }
-    };
-    let defaults: ResourceList =
-        limits.iter().map(|(name, limit)| (name.clone(), sum(name).map_or_else(|| limit.clone(), |amount| amount.to_quantity()))).collect();
-    if let Some(resources) = &mut spec.resources {
-        let requests = resources.requests.get_or_insert_default();
-        for (name, amount) in defaults {
-            requests.entry(name).or_insert(amount);
-        }
+    for (name, limit) in limits {
+        pod_request(spec, &name, Some(limit));
     }
+}
+
+/// A pod with any limit of its own also requests what it does not limit. Only new ones: a stored spec must not seem to change.
+pub fn requests_without_limits(spec: &mut PodSpec) {
+    if spec.resources.as_ref().and_then(|resources| resources.limits.as_ref()).is_some_and(|limits| !limits.is_empty()) {
+        pod_request(spec, "cpu", None);
+        pod_request(spec, "memory", None);
+    }
+}
+
+fn pod_request(spec: &mut PodSpec, name: &str, limit: Option<Quantity>) {
+    let Some(amount) = pod_resources::requested(spec, name).map(quantity::Amount::to_quantity).or(limit) else { return };
+    spec.resources.get_or_insert_default().requests.get_or_insert_default().entry(name.to_owned()).or_insert(amount);
 }

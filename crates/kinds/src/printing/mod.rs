@@ -48,6 +48,13 @@ pub fn name(meta: &ObjectMeta) -> Value {
     crate::row::name_cell(meta)
 }
 
+/// The name of a class, marked where an annotation makes it the default.
+pub fn class_name(meta: &ObjectMeta, annotation: &str) -> Value {
+    let is_default = meta.annotations.as_ref().and_then(|all| all.get(annotation)).is_some_and(|value| value == "true");
+    let name = meta.name.clone().unwrap_or_default();
+    Value::String(if is_default { format!("{name} (default)") } else { name })
+}
+
 /// The text, or `<none>` for none and the empty one.
 pub fn or_none(text: Option<&str>) -> &str {
     text.filter(|text| !text.is_empty()).unwrap_or(NONE)

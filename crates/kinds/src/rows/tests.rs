@@ -2,6 +2,7 @@
 
 mod fixtures;
 mod rules;
+mod stored;
 mod upstream;
 
 use std::collections::BTreeSet;

@@ -21,7 +21,8 @@ pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &HorizontalPodAutoscale
     if spec.max_replicas < min {
         errors.invalid(&max_path, spec.max_replicas, "must be greater than or equal to `minReplicas`");
     }
-    reference(errors, &path.child("scaleTargetRef"), &spec.scale_target_ref, true);
+    let is_core = spec.scale_target_ref.kind == "ReplicationController";
+    reference(errors, &path.child("scaleTargetRef"), &spec.scale_target_ref, is_core);
     for (index, metric) in spec.metrics.iter().flatten().enumerate() {
         self::metric(errors, &path.child("metrics").index(index), metric);
     }
@@ -35,7 +36,7 @@ pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &HorizontalPodAutoscale
     }
 }
 
-/// Whoever scales is found in any group, whoever is measured is never in the core group.
+/// What is measured may be in any group; the core group has only one kind that scales.
 fn reference(errors: &mut FieldErrors, path: &Path, target: &CrossVersionObjectReference, may_be_core: bool) {
     for (field, text) in [("kind", &target.kind), ("name", &target.name)] {
         super::required_text(errors, &path.child(field), text, names::path_segment);
@@ -89,7 +90,7 @@ fn source(errors: &mut FieldErrors, path: &Path, metric: &MetricSpec, field: &st
     match field {
         "object" => {
             let Some(source) = &metric.object else { return };
-            reference(errors, &path.child("describedObject"), &source.described_object, false);
+            reference(errors, &path.child("describedObject"), &source.described_object, true);
             identifier(errors, &path.child("metric"), &source.metric);
             target(errors, &path.child("target"), &source.target);
             if source.target.value.is_none() && source.target.average_value.is_none() {

@@ -16,10 +16,6 @@ pub struct Pod<'a> {
 }
 
 impl Pod<'_> {
-    fn os(&self) -> Option<&str> {
-        self.spec.os.as_ref().map(|os| os.name.as_str())
-    }
-
     /// The rules that hold for every container.
     fn common(&self, errors: &mut FieldErrors, path: &Path, container: &Container) {
         required_text(errors, &path.child("name"), &container.name, names::dns_label);
@@ -58,7 +54,7 @@ pub fn containers(errors: &mut FieldErrors, path: &Path, pod: &Pod<'_>) {
         let path = main_path.index(index);
         pod.common(errors, &path, container);
         unique(errors, &path.child("name"), &container.name, &mut names);
-        probes::container(errors, &path, container, spec.termination_grace_period_seconds, pod.os());
+        probes::container(errors, &path, container, spec.termination_grace_period_seconds);
         restarts::restart_policy(errors, &path, container);
     }
     conflicting_host_ports(errors, &main_path, &spec.containers);
@@ -70,7 +66,7 @@ pub fn containers(errors: &mut FieldErrors, path: &Path, pod: &Pod<'_>) {
         // They run one after the other.
         conflicting_host_ports(errors, &path, std::slice::from_ref(container));
         if container.restart_policy.as_deref() == Some("Always") {
-            probes::container(errors, &path.index(index), container, spec.termination_grace_period_seconds, pod.os());
+            probes::container(errors, &path.index(index), container, spec.termination_grace_period_seconds);
         } else {
             plain_init_container(errors, &path.index(index), container);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use api::{FieldErrors, Path, names};
+use serde_json::{Value, json};
 
 use super::{each, immutable, required, shown};
 use crate::kind::{KindInfo, NameRule};
@@ -39,9 +40,33 @@ pub fn object_meta(info: &KindInfo, meta: &ObjectMeta, errors: &mut FieldErrors)
     labels(meta.labels.as_ref(), &path.child("labels"), errors);
     annotations(meta.annotations.as_ref(), &path.child("annotations"), errors);
     owner_references(meta.owner_references.as_deref().unwrap_or_default(), &path.child("ownerReferences"), errors);
-    // Custom resources and their definitions may have any: the narrower rule is in pkg/apis/core/validation, which they do not pass.
-    let is_narrow = info.schema.starts_with("io.k8s.api.");
-    finalizers(meta.finalizers.as_deref().unwrap_or_default(), is_narrow, &path.child("finalizers"), errors);
+    finalizers(meta.finalizers.as_deref().unwrap_or_default(), needs_domains(info), &path.child("finalizers"), errors);
+}
+
+/// Whether finalizers need a domain. That rule is in pkg/apis/core/validation, which custom resources and some built-in kinds do not pass.
+fn needs_domains(info: &KindInfo) -> bool {
+    match info.group {
+        "" => info.resource != "events",
+        "admissionregistration.k8s.io" | "coordination.k8s.io" | "node.k8s.io" | "policy" => false,
+        _ => info.schema.starts_with("io.k8s.api."),
+    }
+}
+
+/// The fields that say something: clients that write every field send the others empty.
+pub fn given_fields(meta: &ObjectMeta) -> Vec<String> {
+    let Value::Object(fields) = shown(meta) else { return Vec::new() };
+    let nothing = [json!(""), json!(0), json!([]), json!({})];
+    fields.into_iter().filter(|(_, value)| !nothing.contains(value)).map(|(field, _)| field).collect()
+}
+
+/// The metadata of a template for claims has labels and annotations, no more.
+pub fn of_claim_template(errors: &mut FieldErrors, path: &Path, meta: Option<&ObjectMeta>) {
+    let Some(meta) = meta else { return };
+    annotations(meta.annotations.as_ref(), &path.child("annotations"), errors);
+    labels(meta.labels.as_ref(), &path.child("labels"), errors);
+    for field in given_fields(meta).iter().filter(|field| !matches!(field.as_str(), "annotations" | "labels")) {
+        errors.forbidden(&path.child(field), "cannot be set");
+    }
 }
 
 /// Whether all is the same that `object_meta` looks at.
@@ -189,7 +214,6 @@ mod tests {
 
     #[test]
     fn metadata_rules() {
-        use serde_json::json;
         check(&json!({"name": "a"}), &[]);
         check(&json!({"name": "a-x1", "generateName": "a-"}), &[]);
         check(&json!({}), &["metadata.name: Required value: name or generateName is required"]);

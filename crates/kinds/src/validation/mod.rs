@@ -15,7 +15,7 @@ pub mod nodes;
 pub mod persistent_volumes;
 pub mod pod;
 pub mod pod_meta;
-mod pod_resources;
+pub mod pod_resources;
 pub mod pod_spec;
 pub mod pod_template;
 pub mod probes;

@@ -66,7 +66,9 @@ pub fn update(errors: &mut FieldErrors, node: &Node, before: &Node) {
         }
     }
     let (Some(new), Some(old), path) = (&node.spec, &before.spec, Path::new("spec")) else { return };
-    if old.pod_cidrs.as_ref().is_some_and(|ranges| !ranges.is_empty()) && new.pod_cidrs != old.pod_cidrs {
+    // Earlier releases stored a range beside a list that begins with another; defaults then change the list.
+    let is_set = old.pod_cidrs.iter().flatten().next().is_some_and(|first| Some(first) == old.pod_cidr.as_ref());
+    if is_set && new.pod_cidrs != old.pod_cidrs {
         errors.forbidden(&path.child("podCIDRs"), "node updates may not change podCIDR except from \"\" to valid");
     }
     if old.provider_id.as_ref().is_some_and(|id| !id.is_empty()) && new.provider_id != old.provider_id {

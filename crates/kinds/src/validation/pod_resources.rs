@@ -50,6 +50,13 @@ fn amount_of(container: &Container, name: &str, part: Part) -> Option<Amount> {
     quantity::parse(&part(container.resources.as_ref()?)?.get(name)?.0).ok()
 }
 
+/// What the containers request at once, if any of them names the resource.
+pub fn requested(spec: &PodSpec, name: &str) -> Option<Amount> {
+    let part: Part = |resources| resources.requests.as_ref();
+    let mut all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    all.any(|container| amount_of(container, name, part).is_some()).then(|| aggregate(spec, name, part))
+}
+
 /// What the containers need at once: main ones and sidecars together, or any init container with the sidecars before it.
 fn aggregate(spec: &PodSpec, name: &str, part: Part) -> Amount {
     let of = |container: &Container| amount_of(container, name, part).unwrap_or_default();

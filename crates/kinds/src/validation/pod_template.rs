@@ -21,7 +21,7 @@ pub fn pod_template(errors: &mut FieldErrors, path: &Path, template: &PodTemplat
 }
 
 /// What stands beside the spec.
-pub fn template_meta(errors: &mut FieldErrors, path: &Path, template: &PodTemplateSpec) {
+fn template_meta(errors: &mut FieldErrors, path: &Path, template: &PodTemplateSpec) {
     let Some(meta) = &template.metadata else { return };
     metadata::labels(meta.labels.as_ref(), &path.child("labels"), errors);
     let path = path.child("annotations");

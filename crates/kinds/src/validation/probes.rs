@@ -3,15 +3,12 @@
 use api::core::v1::{Container, ExecAction, HTTPGetAction, Lifecycle, LifecycleHandler, Probe, TCPSocketAction};
 use api::{FieldErrors, Path, names};
 
-use super::{POSITIVE, each, each_int, not_negative_opt, not_supported_sorted, one_of, one_of_present, port};
+use super::{POSITIVE, each, each_int, not_negative_opt, one_of, port};
 
-/// The probes and the lifecycle of a container. `os` is the name of the system that the pod asks for.
-pub fn container(errors: &mut FieldErrors, path: &Path, container: &Container, grace_seconds: Option<i64>, os: Option<&str>) {
+/// The probes and the lifecycle of a container.
+pub fn container(errors: &mut FieldErrors, path: &Path, container: &Container, grace_seconds: Option<i64>) {
     if let Some(lifecycle) = &container.lifecycle {
         self::lifecycle(errors, &path.child("lifecycle"), lifecycle, grace_seconds);
-        if let Some(signal) = &lifecycle.stop_signal {
-            stop_signal(errors, &path.child("lifecycle").child("stopSignal"), signal, os);
-        }
     }
     for (name, probe) in [
         ("livenessProbe", &container.liveness_probe),
@@ -66,63 +63,6 @@ fn lifecycle(errors: &mut FieldErrors, path: &Path, lifecycle: &Lifecycle, grace
         }
     }
 }
-
-fn stop_signal(errors: &mut FieldErrors, path: &Path, signal: &str, os: Option<&str>) {
-    match os {
-        None => errors.forbidden(path, "may not be set for containers with empty `spec.os.name`"),
-        Some("windows") => one_of_present(errors, path, Some(signal), &["SIGKILL", "SIGTERM"]),
-        Some("linux") => {
-            let numbered = |start: &str, numbers: std::ops::RangeInclusive<u8>| numbers.map(|n| format!("{start}{n}")).collect::<Vec<_>>();
-            let mut known: Vec<String> = SIGNALS.iter().map(|name| (*name).to_owned()).collect();
-            known.extend(numbered("SIGRTMIN+", 1..=15));
-            known.extend(numbered("SIGRTMAX-", 1..=14));
-            let known: Vec<&str> = known.iter().map(String::as_str).collect();
-            if !known.contains(&signal) {
-                not_supported_sorted(errors, path, signal, &known);
-            }
-        }
-        Some(_) => {}
-    }
-}
-
-const SIGNALS: &[&str] = &[
-    "SIGABRT",
-    "SIGALRM",
-    "SIGBUS",
-    "SIGCHLD",
-    "SIGCLD",
-    "SIGCONT",
-    "SIGFPE",
-    "SIGHUP",
-    "SIGILL",
-    "SIGINT",
-    "SIGIO",
-    "SIGIOT",
-    "SIGKILL",
-    "SIGPIPE",
-    "SIGPOLL",
-    "SIGPROF",
-    "SIGPWR",
-    "SIGQUIT",
-    "SIGRTMAX",
-    "SIGRTMIN",
-    "SIGSEGV",
-    "SIGSTKFLT",
-    "SIGSTOP",
-    "SIGSYS",
-    "SIGTERM",
-    "SIGTRAP",
-    "SIGTSTP",
-    "SIGTTIN",
-    "SIGTTOU",
-    "SIGURG",
-    "SIGUSR1",
-    "SIGUSR2",
-    "SIGVTALRM",
-    "SIGWINCH",
-    "SIGXCPU",
-    "SIGXFSZ",
-];
 
 fn lifecycle_handler(errors: &mut FieldErrors, path: &Path, handler: &LifecycleHandler, grace_seconds: Option<i64>) {
     let mut handlers = Handlers { path, found: 0 };

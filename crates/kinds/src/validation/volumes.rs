@@ -188,22 +188,12 @@ fn csi(errors: &mut FieldErrors, path: &Path, source: &CSIVolumeSource) {
     }
 }
 
-/// The claim that is made for an ephemeral volume: its metadata has labels and annotations, no more.
+/// The claim that is made for an ephemeral volume.
 fn claim_template(errors: &mut FieldErrors, path: &Path, template: Option<&PersistentVolumeClaimTemplate>) {
     let Some(template) = template else {
         errors.required(path, "");
         return;
     };
-    let meta_path = path.child("metadata");
-    if let Some(meta) = &template.metadata {
-        metadata::annotations(meta.annotations.as_ref(), &meta_path.child("annotations"), errors);
-        metadata::labels(meta.labels.as_ref(), &meta_path.child("labels"), errors);
-        let fields = super::shown(meta);
-        for field in fields.as_object().into_iter().flat_map(serde_json::Map::keys) {
-            if !matches!(field.as_str(), "annotations" | "labels") {
-                errors.forbidden(&meta_path.child(field), "cannot be set");
-            }
-        }
-    }
+    metadata::of_claim_template(errors, &path.child("metadata"), template.metadata.as_ref());
     claims::claim_spec(errors, &path.child("spec"), &template.spec);
 }

@@ -51,7 +51,7 @@ fn overlaps(volume: &Volume, found: &mut Vec<String>) {
         ("DownwardAPI".to_owned(), fields_of(fields.items.as_deref(), ""))
     } else if let Some(projected) = &volume.projected {
         let sources = projected.sources.as_deref().unwrap_or_default();
-        if sources.is_empty() {
+        if sources.iter().any(|source| *source == Default::default()) {
             found.push(format!("volume {:?} (Projected) has no sources provided", volume.name));
         }
         ("Projected".to_owned(), sources.iter().flat_map(projected_files).collect())

@@ -24,7 +24,7 @@ impl Kind for ControllerRevision {
     }
 
     fn columns() -> &'static [Column] {
-        const { &[NAME, column("Controller", "string"), column("Revision", "integer"), AGE] }
+        const { &[NAME, column("Controller", "string"), column("Revision", "string"), AGE] }
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {

@@ -7,8 +7,10 @@ use serde_json::{Value, json};
 use crate::defaults::{self, set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, age, column, containers, labels, name, selector, wide};
-use crate::rows::hooks::spec_and_status;
 use crate::validation::{at_most_hundred_percent, immutable, int_or_percent, is_zero, not_negative_opt, pod_template, shown, workloads};
+
+/// Counts changes of the template. Upstream's controller labels pods with it, and takes those with the present number as up to date.
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 impl Kind for DaemonSet {
     const INFO: KindInfo = KindInfo {
@@ -35,7 +37,27 @@ impl Kind for DaemonSet {
         self.status.get_or_insert_default();
     }
 
-    spec_and_status!();
+    fn prepare_create(&mut self) {
+        self.status = Some(Default::default());
+        let generation = template_generation(self).max(1);
+        set_template_generation(self, generation);
+    }
+
+    fn prepare_update(&mut self, old: &Self) {
+        self.status.clone_from(&old.status);
+        let is_changed = self.spec.as_ref().map(|spec| &spec.template) != old.spec.as_ref().map(|spec| &spec.template);
+        // One that an earlier release stored without it gets it with its next template.
+        set_template_generation(self, template_generation(old).saturating_add(is_changed.into()));
+    }
+
+    fn prepare_status_update(&mut self, old: &Self) {
+        self.spec.clone_from(&old.spec);
+        set_template_generation(self, template_generation(old));
+    }
+
+    fn spec_changed(&self, old: &Self) -> bool {
+        self.spec != old.spec
+    }
 
     fn validate(&self, errors: &mut FieldErrors) {
         let none = DaemonSetSpec::default();
@@ -107,6 +129,16 @@ impl Kind for DaemonSet {
             images,
             json!(selector(Some(&spec.selector))),
         ]
+    }
+}
+
+fn template_generation(set: &DaemonSet) -> i64 {
+    set.metadata.annotations.as_ref().and_then(|all| all.get(TEMPLATE_GENERATION)?.parse().ok()).unwrap_or(0)
+}
+
+fn set_template_generation(set: &mut DaemonSet, generation: i64) {
+    if generation > 0 {
+        set.metadata.annotations.get_or_insert_default().insert(TEMPLATE_GENERATION.to_owned(), generation.to_string());
     }
 }
 

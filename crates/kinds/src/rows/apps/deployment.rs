@@ -69,6 +69,7 @@ impl Kind for Deployment {
         let (status, old) = (self.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
         workloads::observed_generation(errors, status.observed_generation);
         not_negative_opt(errors, &Path::new("status").child("unavailableReplicas"), status.unavailable_replicas);
+        not_negative_opt(errors, &Path::new("status").child("terminatingReplicas"), status.terminating_replicas);
         let parts = [("updatedReplicas", status.updated_replicas)];
         let counts = workloads::Counts {
             replicas: status.replicas.unwrap_or(0),
@@ -86,8 +87,8 @@ impl Kind for Deployment {
             &[
                 NAME,
                 column("Ready", "string"),
-                column("Up-to-date", "integer"),
-                column("Available", "integer"),
+                column("Up-to-date", "string"),
+                column("Available", "string"),
                 AGE,
                 wide("Containers", "string"),
                 wide("Images", "string"),

@@ -54,6 +54,7 @@ impl Kind for ReplicaSet {
     fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
         let status = self.status.clone().unwrap_or_default();
         workloads::observed_generation(errors, status.observed_generation);
+        not_negative_opt(errors, &Path::new("status").child("terminatingReplicas"), status.terminating_replicas);
         let parts = [("fullyLabeledReplicas", status.fully_labeled_replicas)];
         let counts = workloads::Counts {
             replicas: status.replicas,

@@ -1,6 +1,7 @@
 //! StatefulSet.
 
 use api::apps::v1::{StatefulSet, StatefulSetSpec};
+use api::core::v1::{PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -8,7 +9,9 @@ use crate::defaults::{self, set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, age, column, containers, name, wide};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::{at_most_hundred_percent, each, int_or_percent, is_zero, not_negative_opt, one_of, pod_template, shown, workloads};
+use crate::validation::{
+    at_most_hundred_percent, claims, each, int_or_percent, is_zero, not_negative_opt, one_of, optional_text, pod_template, shown, workloads,
+};
 use crate::warnings::{labels, volumes};
 
 impl Kind for StatefulSet {
@@ -33,6 +36,8 @@ impl Kind for StatefulSet {
         }
         if let (Some("RollingUpdate"), Some(rolling)) = (strategy.type_.as_deref(), &mut strategy.rolling_update) {
             set(&mut rolling.partition, 0);
+            // Upstream drops the field unless its feature is on, so manifests get by with a zero that they took from a Deployment.
+            rolling.max_unavailable.take_if(|unavailable| is_zero(unavailable));
         }
         let retention = spec.persistent_volume_claim_retention_policy.get_or_insert_default();
         set_text(&mut retention.when_deleted, "Retain");
@@ -144,9 +149,6 @@ fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec) {
             if let Some(unavailable) = &rolling.max_unavailable {
                 let path = rolling_path.child("maxUnavailable");
                 int_or_percent(errors, &path, unavailable);
-                if is_zero(unavailable) {
-                    errors.invalid(&path, &shown(unavailable), "cannot be 0");
-                }
                 at_most_hundred_percent(errors, &path, unavailable);
             }
         }
@@ -161,10 +163,29 @@ fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec) {
     if let Some(ordinals) = &spec.ordinals {
         not_negative_opt(errors, &path.child("ordinals.start"), ordinals.start);
     }
+    for (index, claim) in spec.volume_claim_templates.iter().flatten().enumerate() {
+        if let Some(claim) = &claim.spec {
+            claims::claim_spec(errors, &path.child("volumeClaimTemplates").index(index).child("spec"), claim);
+        }
+    }
+    optional_text(errors, &path.child("serviceName"), spec.service_name.as_deref(), names::dns_label);
     workloads::selector(errors, &path.child("selector"), &spec.selector);
-    // The rest of the template is not looked at, as upstream: the pods mount claims that it does not name.
     let template_path = path.child("template");
     pod_template::selected(errors, &template_path, &spec.template, &spec.selector);
-    pod_template::template_meta(errors, &template_path, &spec.template);
+    pod_template::pod_template(errors, &template_path, &completed(spec));
     pod_template::always_restarting(errors, &template_path, &spec.template, "StatefulSet");
+}
+
+/// The template as the controller uses it: with a volume for each claim, and without the names that it overwrites.
+fn completed(spec: &StatefulSetSpec) -> PodTemplateSpec {
+    let mut template = spec.template.clone();
+    let pod = template.spec.get_or_insert_default();
+    (pod.hostname, pod.subdomain) = (None, None);
+    for claim in spec.volume_claim_templates.iter().flatten().rev() {
+        let (name, volumes) = (claim.metadata.name.clone().unwrap_or_default(), pod.volumes.get_or_insert_default());
+        volumes.retain(|volume| volume.name != name);
+        let source = PersistentVolumeClaimVolumeSource { claim_name: name.clone(), read_only: None };
+        volumes.insert(0, Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
+    }
+    template
 }

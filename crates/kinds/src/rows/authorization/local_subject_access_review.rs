@@ -20,8 +20,9 @@ impl Kind for LocalSubjectAccessReview {
         super::subject(errors, &self.spec);
         let meta = ObjectMeta { namespace: None, ..self.metadata.clone() };
         super::no_metadata(errors, &meta, "must be empty except for namespace");
-        let own = self.metadata.namespace.as_deref().unwrap_or_default();
-        if let Some(attributes) = &self.spec.resource_attributes {
+        // Without one, that of the request counts: whoever answers compares with it.
+        let own = self.metadata.namespace.as_deref().filter(|own| !own.is_empty());
+        if let (Some(attributes), Some(own)) = (&self.spec.resource_attributes, own) {
             let namespace = attributes.namespace.as_deref().unwrap_or_default();
             if namespace != own {
                 let path = Path::new("spec").child("resourceAttributes").child("namespace");

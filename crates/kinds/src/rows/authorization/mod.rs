@@ -11,7 +11,7 @@ use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path};
 
 use crate::row::{Row, TypedRow};
-use crate::validation::shown;
+use crate::validation::{metadata, shown};
 
 pub(super) static ROWS: &[&dyn Row] = &[
     &TypedRow::<api::authorization::v1::LocalSubjectAccessReview>::new(),
@@ -51,8 +51,7 @@ fn attributes(errors: &mut FieldErrors, resource: Option<&ResourceAttributes>, p
 
 /// A question has no name. What `kubectl` and the server themselves write of managers does not count.
 fn no_metadata(errors: &mut FieldErrors, meta: &ObjectMeta, detail: &str) {
-    let without = ObjectMeta { managed_fields: None, ..meta.clone() };
-    if without != ObjectMeta::default() {
+    if metadata::given_fields(meta).iter().any(|field| field != "managedFields") {
         errors.invalid(&Path::new("metadata"), &shown(meta), detail);
     }
 }

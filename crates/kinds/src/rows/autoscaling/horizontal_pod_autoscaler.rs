@@ -47,8 +47,8 @@ impl Kind for HorizontalPodAutoscaler {
                 column("Reference", "string"),
                 column("Targets", "string"),
                 column("MinPods", "string"),
-                column("MaxPods", "integer"),
-                column("Replicas", "integer"),
+                column("MaxPods", "string"),
+                column("Replicas", "string"),
                 AGE,
             ]
         }

@@ -1,15 +1,15 @@
 //! HorizontalPodAutoscaler of autoscaling/v1: stored as v2.
 
+use api::FieldErrors;
 use api::autoscaling::v1::HorizontalPodAutoscaler;
-use api::{FieldErrors, Path};
-use serde_json::{Value, json};
+use api::autoscaling::v2;
+use codec::Codec;
+use serde_json::Value;
 
 use super::conversion;
 use crate::defaults::set;
 use crate::kind::{Column, Kind, KindInfo, Subresource};
-use crate::printing::{AGE, NAME, UNKNOWN, UNSET, age, column, name};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::POSITIVE;
 
 impl Kind for HorizontalPodAutoscaler {
     const INFO: KindInfo = KindInfo {
@@ -30,23 +30,11 @@ impl Kind for HorizontalPodAutoscaler {
     spec_and_status!();
 
     fn validate(&self, errors: &mut FieldErrors) {
-        let (path, spec) = (Path::new("spec"), &self.spec);
-        if spec.min_replicas.is_some_and(|count| count < 1) {
-            errors.invalid(&path.child("minReplicas"), spec.min_replicas.unwrap_or(0), "must be greater than or equal to 1");
-        }
-        if spec.max_replicas < 1 {
-            errors.invalid(&path.child("maxReplicas"), spec.max_replicas, POSITIVE);
-        }
-        if spec.max_replicas < spec.min_replicas.unwrap_or(1) {
-            let detail = "must be greater than or equal to `minReplicas`";
-            errors.invalid(&path.child("maxReplicas"), spec.max_replicas, detail);
-        }
-        let target = path.child("scaleTargetRef");
-        crate::validation::required(errors, &target.child("kind"), &spec.scale_target_ref.kind, "");
-        crate::validation::required(errors, &target.child("name"), &spec.scale_target_ref.name, "");
-        if let Some(percent) = spec.target_cpu_utilization_percentage.filter(|percent| *percent < 1) {
-            errors.invalid(&path.child("targetCPUUtilizationPercentage"), percent, POSITIVE);
-        }
+        as_v2(self).validate(errors);
+    }
+
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
+        as_v2(self).validate_status_update(&as_v2(old), errors);
     }
 
     fn from_stored(stored: Value) -> Value {
@@ -58,31 +46,17 @@ impl Kind for HorizontalPodAutoscaler {
     }
 
     fn columns() -> &'static [Column] {
-        const {
-            &[
-                NAME,
-                column("Reference", "string"),
-                column("Targets", "string"),
-                column("MinPods", "string"),
-                column("MaxPods", "integer"),
-                column("Replicas", "integer"),
-                AGE,
-            ]
-        }
+        v2::HorizontalPodAutoscaler::columns()
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let (spec, status) = (&self.spec, self.status.clone().unwrap_or_default());
-        let percent = |value: Option<i32>, absent: &str| value.map_or_else(|| absent.to_owned(), |value| format!("{value}%"));
-        let current = percent(status.current_cpu_utilization_percentage, UNKNOWN);
-        vec![
-            name(&self.metadata),
-            json!(format!("{}/{}", spec.scale_target_ref.kind, spec.scale_target_ref.name)),
-            json!(format!("cpu: {current}/{}", percent(spec.target_cpu_utilization_percentage, UNSET))),
-            json!(spec.min_replicas.map_or_else(|| UNSET.to_owned(), |count| count.to_string())),
-            json!(spec.max_replicas),
-            json!(status.current_replicas),
-            age(&self.metadata, now),
-        ]
+        as_v2(self).cells(now)
     }
+}
+
+/// Rules and cells are those of what is stored, which has the metrics in annotations too.
+fn as_v2(own: &HorizontalPodAutoscaler) -> v2::HorizontalPodAutoscaler {
+    let mut stored = v2::HorizontalPodAutoscaler::decode_value(&conversion::to_v2(own.encode_value())).unwrap_or_default();
+    stored.default_fields();
+    stored
 }

@@ -9,7 +9,7 @@ use crate::defaults::{set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, NONE, UNSET, age, bool_or, column, containers, name, selector, since, wide};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::{metadata, not_negative_opt, one_of};
+use crate::validation::{not_negative_opt, one_of};
 
 impl Kind for CronJob {
     const INFO: KindInfo = KindInfo {
@@ -48,10 +48,6 @@ impl Kind for CronJob {
         not_negative_opt(errors, &path.child("successfulJobsHistoryLimit"), spec.successful_jobs_history_limit);
         not_negative_opt(errors, &path.child("failedJobsHistoryLimit"), spec.failed_jobs_history_limit);
         let template_path = path.child("jobTemplate");
-        if let Some(meta) = &spec.job_template.metadata {
-            metadata::labels(meta.labels.as_ref(), &template_path.child("metadata").child("labels"), errors);
-            metadata::annotations(meta.annotations.as_ref(), &template_path.child("metadata").child("annotations"), errors);
-        }
         if let Some(job) = &spec.job_template.spec {
             job::validate::spec(errors, &template_path.child("spec"), job);
             job::validate::no_selector(errors, &template_path.child("spec"), job);

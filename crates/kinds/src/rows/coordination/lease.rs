@@ -1,12 +1,12 @@
 //! Lease.
 
 use api::coordination::v1::Lease;
-use api::{FieldErrors, Path, names};
+use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo};
 use crate::printing::{AGE, NAME, age, column, name};
-use crate::validation::{POSITIVE, each, not_negative_opt, one_of_present};
+use crate::validation::{POSITIVE, not_negative_opt};
 
 impl Kind for Lease {
     const INFO: KindInfo = KindInfo {
@@ -27,18 +27,6 @@ impl Kind for Lease {
             errors.invalid(&path.child("leaseDurationSeconds"), seconds, POSITIVE);
         }
         not_negative_opt(errors, &path.child("leaseTransitions"), spec.lease_transitions);
-        if let Some(strategy) = &spec.strategy {
-            // The field's name comes twice, as upstream's.
-            let path = path.child("strategy").child("strategy");
-            match strategy.contains('/') {
-                true => each(errors, &path, strategy, names::qualified_name(strategy)),
-                false => one_of_present(errors, &path, Some(strategy), &["OldestEmulationVersion"]),
-            }
-        }
-        let has = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
-        if has(&spec.preferred_holder) && !has(&spec.strategy) {
-            errors.forbidden(&path.child("preferredHolder"), "may only be specified if `strategy` is defined");
-        }
     }
 
     fn columns() -> &'static [Column] {

@@ -58,7 +58,9 @@ impl Kind for Endpoints {
                 }
             }
         }
-        vec![name(&self.metadata), json!(first_few(&list, 3)), age(&self.metadata, now)]
+        // Scripts tell addresses that are not ready from none at all.
+        let is_unready = list.is_empty() && self.subsets.as_ref().is_some_and(|subsets| !subsets.is_empty());
+        vec![name(&self.metadata), json!(if is_unready { String::new() } else { first_few(&list, 3) }), age(&self.metadata, now)]
     }
 }
 

@@ -4,7 +4,7 @@ use api::core::v1::Event;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
-use crate::kind::{Column, Kind, KindInfo};
+use crate::kind::{Column, Kind, KindInfo, NameRule};
 use crate::printing::{NAME, UNKNOWN, ago, column, since, wide};
 use crate::selecting::Selectable;
 
@@ -13,6 +13,8 @@ impl Kind for Event {
         singular: "event",
         short_names: &["ev"],
         schema: "io.k8s.api.core.v1.Event",
+        // Events are named after their objects, such as `system:node`.
+        name_rule: NameRule::PathSegment,
         create_on_update: true,
         ..KindInfo::of::<Self>()
     };
@@ -49,13 +51,14 @@ impl Kind for Event {
 
 const NAMESPACE_DETAIL: &str = "does not match event.namespace";
 
-/// An event stands in the namespace of its object; that of a cluster's object in `default` (pkg/apis/core/validation/events.go).
+/// An event about a cluster's object stands in `default`; others in the namespace of their object, unless they have an `eventTime`
+/// (pkg/apis/core/validation/events.go).
 fn namespaces(event: &Event, errors: &mut FieldErrors) {
     let about = event.involved_object.namespace.as_deref().unwrap_or_default();
     let own = event.metadata.namespace.as_deref().unwrap_or_default();
     let fits = match about {
         "" => matches!(own, "default" | "kube-system"),
-        about => about == own,
+        about => about == own || event.event_time.is_some(),
     };
     if !fits {
         errors.invalid(&Path::new("involvedObject").child("namespace"), about, NAMESPACE_DETAIL);
@@ -66,9 +69,9 @@ fn new_style(event: &Event, errors: &mut FieldErrors) {
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
     let controller = text(&event.reporting_component);
     if controller.is_empty() {
-        errors.required(&Path::new("reportingController"), "");
+        errors.required(&Path::new("reportingComponent"), "");
     }
-    crate::validation::each(errors, &Path::new("reportingController"), &controller, api::names::qualified_name(&controller));
+    crate::validation::each(errors, &Path::new("reportingComponent"), &controller, api::names::qualified_name(&controller));
     for (field, value) in
         [("reportingInstance", text(&event.reporting_instance)), ("action", text(&event.action)), ("reason", text(&event.reason))]
     {

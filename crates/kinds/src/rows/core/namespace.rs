@@ -1,6 +1,6 @@
 //! Namespace. The finalizer in its spec keeps it until its content is gone.
 
-use api::core::v1::{Namespace, NamespaceSpec, NamespaceStatus};
+use api::core::v1::{Namespace, NamespaceStatus};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -52,9 +52,7 @@ impl Kind for Namespace {
 
     fn prepare_part(&mut self, part: &str, old: &Self) {
         if part == "finalize" {
-            let sent = self.spec.take().and_then(|spec| spec.finalizers);
-            *self = old.clone();
-            self.spec = Some(NamespaceSpec { finalizers: sent });
+            self.status.clone_from(&old.status);
         }
     }
 

@@ -36,11 +36,12 @@ impl Kind for Node {
 
     fn default_fields(&mut self) {
         let spec = self.spec.get_or_insert_default();
-        if spec.pod_cidrs.is_none() {
-            spec.pod_cidrs = spec.pod_cidr.clone().filter(|cidr| !cidr.is_empty()).map(|cidr| vec![cidr]);
-        }
-        if spec.pod_cidr.as_deref().unwrap_or_default().is_empty() {
-            spec.pod_cidr = spec.pod_cidrs.as_ref().and_then(|cidrs| cidrs.first().cloned());
+        // Where the range and the list differ the range wins: its writer may not know the list.
+        let first = spec.pod_cidrs.iter().flatten().next();
+        match spec.pod_cidr.as_ref().filter(|cidr| !cidr.is_empty()) {
+            None => spec.pod_cidr = first.cloned(),
+            Some(cidr) if first != Some(cidr) => spec.pod_cidrs = Some(vec![cidr.clone()]),
+            Some(_) => {}
         }
         let status = self.status.get_or_insert_default();
         resource_list(&mut status.capacity);
@@ -106,6 +107,7 @@ impl Kind for Node {
         let status = self.status.as_ref().unwrap_or(&none);
         let info = status.node_info.clone().unwrap_or_default();
         let or_unknown = |text: String| if text.is_empty() { UNKNOWN.to_owned() } else { text };
+        let architecture = if info.architecture.is_empty() { String::new() } else { format!(" ({})", info.architecture) };
         vec![
             name(&self.metadata),
             json!(state(self)),
@@ -115,7 +117,7 @@ impl Kind for Node {
             json!(or_none(address(status, "InternalIP"))),
             json!(or_none(address(status, "ExternalIP"))),
             json!(or_unknown(info.os_image)),
-            json!(or_unknown(info.kernel_version)),
+            json!(or_unknown(info.kernel_version) + &architecture),
             json!(or_unknown(info.container_runtime_version)),
         ]
     }

@@ -4,7 +4,7 @@ use api::FieldErrors;
 use api::core::v1::{PersistentVolume, PersistentVolumeStatus};
 use serde_json::{Value, json};
 
-use super::persistent_volume_claim::access_modes;
+use super::persistent_volume_claim::{access_modes, class_cell};
 use crate::defaults::{set_text, volumes};
 use crate::kind::{Column, Kind, KindInfo, Scope, Subresource};
 use crate::printing::{AGE, NAME, UNSET, age, column, name, wide};
@@ -84,7 +84,7 @@ impl Kind for PersistentVolume {
             json!(spec.persistent_volume_reclaim_policy.unwrap_or_default()),
             json!(if dying { "Terminating".to_owned() } else { status.phase.unwrap_or_default() }),
             json!(claim),
-            json!(spec.storage_class_name.unwrap_or_default()),
+            class_cell(&self.metadata, spec.storage_class_name),
             json!(spec.volume_attributes_class_name.unwrap_or_else(|| UNSET.into())),
             json!(status.reason.unwrap_or_default()),
             age(&self.metadata, now),

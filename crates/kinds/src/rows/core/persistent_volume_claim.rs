@@ -3,6 +3,7 @@
 use api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus, TypedLocalObjectReference, TypedObjectReference,
 };
+use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -95,9 +96,9 @@ impl Kind for PersistentVolumeClaim {
             name(&self.metadata),
             json!(phase),
             json!(volume),
-            json!(capacity.filter(|_| bound).unwrap_or_default()),
+            json!(if bound { capacity.as_deref().unwrap_or("0") } else { "" }),
             json!(if bound { access_modes(status.access_modes.as_deref()) } else { String::new() }),
-            json!(spec.storage_class_name.unwrap_or_default()),
+            class_cell(&self.metadata, spec.storage_class_name),
             json!(spec.volume_attributes_class_name.unwrap_or_else(|| UNSET.into())),
             age(&self.metadata, now),
             json!(spec.volume_mode.unwrap_or_else(|| UNSET.into())),
@@ -138,6 +139,11 @@ fn fill_sources(claim: &mut PersistentVolumeClaim) {
         spec.data_source =
             namespace.is_none_or(|namespace| namespace.is_empty()).then_some(TypedLocalObjectReference { api_group, kind, name });
     }
+}
+
+/// The annotation that came before the field still goes first.
+pub fn class_cell(meta: &ObjectMeta, field: Option<String>) -> Value {
+    json!(meta.annotations.as_ref().and_then(|all| all.get(claims::OLD_CLASS).cloned()).or(field).unwrap_or_default())
 }
 
 /// `RWO,ROX`, in a fixed order.

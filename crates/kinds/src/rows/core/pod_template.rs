@@ -9,7 +9,8 @@ use crate::printing::{NAME, column, containers, labels, name};
 use crate::{defaults, validation};
 
 impl Kind for PodTemplate {
-    const INFO: KindInfo = KindInfo { singular: "podtemplate", schema: "io.k8s.api.core.v1.PodTemplate", ..KindInfo::of::<Self>() };
+    const INFO: KindInfo =
+        KindInfo { singular: "podtemplate", schema: "io.k8s.api.core.v1.PodTemplate", has_generation: true, ..KindInfo::of::<Self>() };
 
     fn default_fields(&mut self) {
         defaults::pod_template(self.template.get_or_insert_default());
@@ -19,6 +20,10 @@ impl Kind for PodTemplate {
         if let Some(template) = &self.template {
             validation::pod_template::pod_template(errors, &Path::new("template"), template);
         }
+    }
+
+    fn spec_changed(&self, old: &Self) -> bool {
+        self.template != old.template
     }
 
     fn columns() -> &'static [Column] {

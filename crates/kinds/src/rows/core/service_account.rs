@@ -1,10 +1,10 @@
 //! ServiceAccount.
 
-use api::core::v1::ServiceAccount;
-use serde_json::{Value, json};
+use api::core::v1::{ObjectReference, ServiceAccount};
+use serde_json::Value;
 
 use crate::kind::{Column, Kind, KindInfo, Subresource};
-use crate::printing::{AGE, NAME, age, column, name};
+use crate::printing::{AGE, NAME, age, name};
 
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
 
@@ -17,6 +17,17 @@ impl Kind for ServiceAccount {
         ..KindInfo::of::<Self>()
     };
 
+    /// Its secrets are in its own namespace: only their names count.
+    fn prepare_create(&mut self) {
+        for secret in self.secrets.iter_mut().flatten() {
+            *secret = ObjectReference { name: secret.name.take(), ..ObjectReference::default() };
+        }
+    }
+
+    fn prepare_update(&mut self, _old: &Self) {
+        self.prepare_create();
+    }
+
     fn warnings(&self, old: Option<&Self>) -> Vec<String> {
         let is_there = |account: &Self| account.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(ENFORCE));
         if !is_there(self) || old.is_some_and(is_there) {
@@ -27,10 +38,10 @@ impl Kind for ServiceAccount {
     }
 
     fn columns() -> &'static [Column] {
-        const { &[NAME, column("Secrets", "string"), AGE] }
+        const { &[NAME, AGE] }
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        vec![name(&self.metadata), json!(self.secrets.as_ref().map_or(0, Vec::len)), age(&self.metadata, now)]
+        vec![name(&self.metadata), age(&self.metadata, now)]
     }
 }

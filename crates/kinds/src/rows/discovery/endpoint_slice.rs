@@ -64,7 +64,7 @@ impl Kind for EndpointSlice {
     fn warnings(&self, old: Option<&Self>) -> Vec<String> {
         let mut found = Vec::new();
         if self.address_type == "FQDN" {
-            found.extend(old.is_none().then(|| "spec.addressType: FQDN type is deprecated.".to_owned()));
+            found.extend(old.is_none().then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()));
         } else if old.is_none_or(|old| old.endpoints != self.endpoints) {
             for (index, endpoint) in self.endpoints.iter().flatten().enumerate() {
                 let path = Path::new("endpoints").index(index).child("addresses");
@@ -83,7 +83,9 @@ impl Kind for EndpointSlice {
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
         let ports = self.ports.iter().flatten();
-        let ports: Vec<String> = ports.map(|port| port.port.map_or_else(|| "*".to_owned(), |port| port.to_string())).collect();
+        let ports: Vec<String> = ports
+            .map(|port| port.port.map_or_else(|| port.name.clone().unwrap_or_else(|| "*".to_owned()), |port| port.to_string()))
+            .collect();
         let addresses: Vec<String> = self.endpoints.iter().flatten().flat_map(|endpoint| endpoint.addresses.iter().cloned()).collect();
         let few = |list: &[String]| if list.is_empty() { UNSET.to_owned() } else { first_few(list, 3) };
         vec![name(&self.metadata), json!(self.address_type), json!(few(&ports)), json!(few(&addresses)), age(&self.metadata, now)]

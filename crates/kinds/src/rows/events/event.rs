@@ -52,10 +52,16 @@ impl Kind for Event {
         if self.series != old.series {
             series(errors, self);
         }
-        immutable(errors, &Path::new("involvedObject"), &self.regarding, &old.regarding);
+        immutable(
+            errors,
+            &Path::new("involvedObject"),
+            &self.regarding.clone().unwrap_or_default(),
+            &old.regarding.clone().unwrap_or_default(),
+        );
         immutable(errors, &Path::new("reason"), &self.reason, &old.reason);
         immutable(errors, &Path::new("message"), &self.note, &old.note);
-        immutable(errors, &Path::new("source"), &self.deprecated_source, &old.deprecated_source);
+        let source = |event: &Self| event.deprecated_source.clone().unwrap_or_default();
+        immutable(errors, &Path::new("source"), &source(self), &source(old));
         immutable(errors, &Path::new("firstTimestamp"), &self.deprecated_first_timestamp, &old.deprecated_first_timestamp);
         immutable(errors, &Path::new("lastTimestamp"), &self.deprecated_last_timestamp, &old.deprecated_last_timestamp);
         immutable(errors, &Path::new("count"), &self.deprecated_count, &old.deprecated_count);

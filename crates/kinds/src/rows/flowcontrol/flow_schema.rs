@@ -49,7 +49,7 @@ impl Kind for FlowSchema {
             &[
                 NAME,
                 column("PriorityLevel", "string"),
-                column("MatchingPrecedence", "integer"),
+                column("MatchingPrecedence", "string"),
                 column("DistinguisherMethod", "string"),
                 AGE,
                 column("MissingPL", "string"),

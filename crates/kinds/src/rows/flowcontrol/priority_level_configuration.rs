@@ -74,10 +74,9 @@ impl Kind for PriorityLevelConfiguration {
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
         let spec = self.spec.clone().unwrap_or_default();
-        let number = |value: Option<i32>| json!(value.map_or_else(|| crate::printing::NONE.to_owned(), |value| value.to_string()));
+        let number = |value: Option<i32>| value.map_or_else(|| json!(crate::printing::NONE), Value::from);
         let limited = spec.limited.unwrap_or_default();
-        let exempt_shares = spec.exempt.and_then(|exempt| exempt.nominal_concurrency_shares);
-        let shares = number(limited.nominal_concurrency_shares.or(exempt_shares));
+        let shares = number(limited.nominal_concurrency_shares);
         let queuing = limited.limit_response.and_then(|response| response.queuing).unwrap_or_default();
         vec![
             name(&self.metadata),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::defaults::set_text;
 use crate::kind::{Column, Kind, KindInfo, Scope};
-use crate::printing::{AGE, NAME, age, column, name};
+use crate::printing::{AGE, NAME, age, class_name, column};
 use crate::rows::hooks::all_is_spec;
 use crate::validation::{each, one_of};
 
@@ -64,7 +64,8 @@ impl Kind for IngressClass {
                 None => format!("{}/{}", reference.kind, reference.name),
             },
         );
-        vec![name(&self.metadata), json!(spec.controller.unwrap_or_default()), json!(parameters), age(&self.metadata, now)]
+        let name = class_name(&self.metadata, "ingressclass.kubernetes.io/is-default-class");
+        vec![name, json!(spec.controller.unwrap_or_default()), json!(parameters), age(&self.metadata, now)]
     }
 }
 

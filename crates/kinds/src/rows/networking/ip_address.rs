@@ -5,7 +5,7 @@ use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo, NameRule, Scope};
-use crate::printing::{AGE, NAME, age, column, name};
+use crate::printing::{NAME, column, name};
 use crate::validation::{optional_text, required_text};
 
 impl Kind for IPAddress {
@@ -34,10 +34,10 @@ impl Kind for IPAddress {
     }
 
     fn columns() -> &'static [Column] {
-        const { &[NAME, column("ParentRef", "string"), AGE] }
+        const { &[NAME, column("ParentRef", "string")] }
     }
 
-    fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
+    fn cells(&self, _now: jiff::Timestamp) -> Vec<Value> {
         let owner = &self.spec.parent_ref;
         let group = owner.group.as_deref().filter(|group| !group.is_empty());
         let resource = group.map_or_else(|| owner.resource.clone(), |group| format!("{}.{group}", owner.resource));
@@ -46,6 +46,6 @@ impl Kind for IPAddress {
             Some(namespace) => format!("{resource}/{namespace}/{}", owner.name),
             None => format!("{resource}/{}", owner.name),
         };
-        vec![name(&self.metadata), json!(parent), age(&self.metadata, now)]
+        vec![name(&self.metadata), json!(parent)]
     }
 }

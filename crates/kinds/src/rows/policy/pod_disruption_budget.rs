@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, age, column, int_or_string, name};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::{at_most_hundred_percent, int_or_percent, not_negative_opt, one_of_present, selectors, shown};
+use crate::validation::{at_most_hundred_percent, conditions, int_or_percent, not_negative_opt, one_of_present, selectors, shown};
 
 impl Kind for PodDisruptionBudget {
     const INFO: KindInfo = KindInfo {
@@ -43,7 +43,7 @@ impl Kind for PodDisruptionBudget {
         one_of_present(errors, &path.child("unhealthyPodEvictionPolicy"), policy, &["AlwaysAllow", "IfHealthyBudget"]);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
         let (status, path) = (self.status.clone().unwrap_or_default(), Path::new("status"));
         for (field, count) in [
             ("disruptionsAllowed", status.disruptions_allowed),
@@ -52,6 +52,12 @@ impl Kind for PodDisruptionBudget {
             ("expectedPods", status.expected_pods),
         ] {
             not_negative_opt(errors, &path.child(field), count);
+        }
+        // The controller writes the conditions of others back, also wrong ones that are stored.
+        let (path, mut known) = (path.child("conditions"), FieldErrors::default());
+        conditions::conditions(&mut known, &path, old.status.as_ref().and_then(|old| old.conditions.as_deref()).unwrap_or_default());
+        if known.is_empty() {
+            conditions::conditions(errors, &path, status.conditions.as_deref().unwrap_or_default());
         }
     }
 

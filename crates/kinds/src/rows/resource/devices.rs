@@ -5,7 +5,7 @@ use api::{FieldErrors, Path, names};
 use serde_json::Value;
 
 use super::parts;
-use crate::defaults::{set, set_text};
+use crate::defaults::set_text;
 use crate::validation::{each, one_of_present};
 
 const MAX_REQUESTS: usize = 32;
@@ -19,15 +19,23 @@ pub fn default_spec(spec: &mut ResourceClaimSpec) {
         if let Some(exact) = &mut request.exactly {
             set_text(&mut exact.allocation_mode, "ExactCount");
             if exact.allocation_mode.as_deref() == Some("ExactCount") {
-                set(&mut exact.count, 1);
+                exact.count = exact.count.filter(|count| *count != 0).or(Some(1));
             }
+            default_tolerations(&mut exact.tolerations);
         }
         for alternative in request.first_available.iter_mut().flatten() {
             set_text(&mut alternative.allocation_mode, "ExactCount");
             if alternative.allocation_mode.as_deref() == Some("ExactCount") {
-                set(&mut alternative.count, 1);
+                alternative.count = alternative.count.filter(|count| *count != 0).or(Some(1));
             }
+            default_tolerations(&mut alternative.tolerations);
         }
+    }
+}
+
+fn default_tolerations(tolerations: &mut Option<Vec<DeviceToleration>>) {
+    for toleration in tolerations.iter_mut().flatten() {
+        set_text(&mut toleration.operator, "Equal");
     }
 }
 

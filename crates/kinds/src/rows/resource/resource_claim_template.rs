@@ -18,10 +18,7 @@ impl Kind for ResourceClaimTemplate {
     }
 
     fn validate(&self, errors: &mut FieldErrors) {
-        if let Some(meta) = &self.spec.metadata {
-            metadata::labels(meta.labels.as_ref(), &Path::new("spec").child("metadata").child("labels"), errors);
-            metadata::annotations(meta.annotations.as_ref(), &Path::new("spec").child("metadata").child("annotations"), errors);
-        }
+        metadata::of_claim_template(errors, &Path::new("spec").child("metadata"), self.spec.metadata.as_ref());
         devices::spec(errors, &Path::new("spec").child("spec"), &self.spec.spec);
     }
 

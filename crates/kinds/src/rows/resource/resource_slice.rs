@@ -40,7 +40,7 @@ impl Kind for ResourceSlice {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let node = self.spec.node_name.as_deref().unwrap_or(crate::printing::UNSET);
+        let node = self.spec.node_name.as_deref().unwrap_or_default();
         vec![name(&self.metadata), json!(node), json!(self.spec.driver), json!(self.spec.pool.name), age(&self.metadata, now)]
     }
 }

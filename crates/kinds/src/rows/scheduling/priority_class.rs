@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use crate::defaults::{set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Scope};
 use crate::printing::{AGE, NAME, age, column, name};
-use crate::rows::hooks::all_is_spec;
 use crate::validation::{immutable, one_of};
 
 impl Kind for PriorityClass {
@@ -47,10 +46,8 @@ impl Kind for PriorityClass {
         immutable(errors, &Path::new("preemptionPolicy"), &self.preemption_policy, &old.preemption_policy);
     }
 
-    all_is_spec!();
-
     fn columns() -> &'static [Column] {
-        const { &[NAME, column("Value", "integer"), column("Global-Default", "boolean"), column("PreemptionPolicy", "string"), AGE] }
+        const { &[NAME, column("Value", "integer"), column("Global-Default", "boolean"), AGE, column("PreemptionPolicy", "string")] }
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
@@ -58,8 +55,8 @@ impl Kind for PriorityClass {
             name(&self.metadata),
             json!(self.value.unwrap_or(0)),
             json!(self.global_default.unwrap_or(false)),
-            json!(self.preemption_policy.as_deref().unwrap_or_default()),
             age(&self.metadata, now),
+            json!(self.preemption_policy.as_deref().unwrap_or_default()),
         ]
     }
 }

@@ -2,10 +2,8 @@
 
 use api::storage::v1::CSIStorageCapacity;
 use api::{FieldErrors, Path, names};
-use serde_json::{Value, json};
 
-use crate::kind::{Column, Kind, KindInfo};
-use crate::printing::{NAME, UNSET, column, name};
+use crate::kind::{Kind, KindInfo};
 use crate::validation::{each, immutable, resources, selectors};
 use crate::warnings::labels;
 
@@ -48,14 +46,5 @@ impl Kind for CSIStorageCapacity {
         let keys = selector.match_labels.iter().flat_map(|labels| labels.keys());
         let keys = keys.filter_map(|key| Some(format!("{}: {}", path.child("matchLabels").child(key), labels::of_node(key)?)));
         expressions.chain(keys).collect()
-    }
-
-    fn columns() -> &'static [Column] {
-        const { &[NAME, column("StorageClassName", "string"), column("Capacity", "string")] }
-    }
-
-    fn cells(&self, _now: jiff::Timestamp) -> Vec<Value> {
-        let capacity = self.capacity.as_ref().map_or(UNSET, |amount| &amount.0);
-        vec![name(&self.metadata), json!(self.storage_class_name), json!(capacity)]
     }
 }

@@ -9,9 +9,7 @@ mod volume_attributes_class;
 
 use std::collections::BTreeMap;
 
-use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path, names};
-use serde_json::Value;
 
 use crate::row::{Row, TypedRow};
 use crate::row_version::version_row;
@@ -57,11 +55,4 @@ fn parameters(errors: &mut FieldErrors, parameters: Option<&BTreeMap<String, Str
     if !may_be_empty && parameters.is_empty() {
         errors.required(&path, "must contain at least one key/value pair");
     }
-}
-
-/// The name of a class, marked where an annotation makes it the default.
-fn class_name(meta: &ObjectMeta, annotation: &str) -> Value {
-    let is_default = meta.annotations.as_ref().and_then(|all| all.get(annotation)).is_some_and(|value| value == "true");
-    let name = meta.name.clone().unwrap_or_default();
-    Value::String(if is_default { format!("{name} (default)") } else { name })
 }

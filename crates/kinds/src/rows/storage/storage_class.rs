@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::defaults::set_text;
 use crate::kind::{Column, Kind, KindInfo, Scope};
-use crate::printing::{AGE, NAME, age, column};
+use crate::printing::{AGE, NAME, age, class_name, column};
 use crate::validation::{each, immutable, one_of_present};
 use crate::warnings::labels;
 
@@ -68,7 +68,7 @@ impl Kind for StorageClass {
                 column("Provisioner", "string"),
                 column("ReclaimPolicy", "string"),
                 column("VolumeBindingMode", "string"),
-                column("AllowVolumeExpansion", "boolean"),
+                column("AllowVolumeExpansion", "string"),
                 AGE,
             ]
         }
@@ -76,7 +76,7 @@ impl Kind for StorageClass {
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
         vec![
-            super::class_name(&self.metadata, "storageclass.kubernetes.io/is-default-class"),
+            class_name(&self.metadata, "storageclass.kubernetes.io/is-default-class"),
             json!(self.provisioner),
             json!(self.reclaim_policy),
             json!(self.volume_binding_mode),

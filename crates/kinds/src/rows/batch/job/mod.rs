@@ -41,7 +41,14 @@ impl Kind for Job {
         self.status = Some(Default::default());
         if let Some(uid) = self.metadata.uid.clone() {
             let name = self.metadata.name.clone().unwrap_or_default();
-            generate_selector(self.spec.get_or_insert_default(), &name, &uid);
+            let spec = self.spec.get_or_insert_default();
+            let of_template = |spec: &JobSpec| spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone());
+            // A job that has its template's labels, or none, also gets the generated ones.
+            let follows = self.metadata.labels.clone().unwrap_or_default() == of_template(spec).unwrap_or_default();
+            generate_selector(spec, &name, &uid);
+            if follows {
+                self.metadata.labels = of_template(spec);
+            }
         }
     }
 

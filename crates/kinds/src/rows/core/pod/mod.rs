@@ -58,12 +58,13 @@ impl Kind for Pod {
         let spec = self.spec.get_or_insert_default();
         defaults::pod_spec::pod_spec(spec);
         defaults::pod_spec::pod(spec);
-        self.status.get_or_insert_default();
+        status::default_ips(self.status.get_or_insert_default());
     }
 
     fn prepare_create(&mut self) {
         let spec = self.spec.get_or_insert_default();
         fix_negative_grace(spec);
+        defaults::pod_spec::requests_without_limits(spec);
         if let Some(labels) = &self.metadata.labels {
             label_keys::merge(spec, labels);
         }

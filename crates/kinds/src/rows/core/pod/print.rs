@@ -133,7 +133,7 @@ impl Summary {
     }
 
     fn main_containers(&mut self, status: &PodStatus) {
-        let mut has_running = false;
+        let (mut has_running, mut failure) = (false, None);
         for container in status.container_statuses.iter().flatten().rev() {
             self.restarts.add(container);
             let state = container.state.as_ref();
@@ -142,13 +142,22 @@ impl Summary {
                 self.reason = reason.to_owned();
             } else if let Some(terminated) = state.and_then(|state| state.terminated.as_ref()) {
                 self.reason = end_reason(terminated);
+                if terminated.exit_code != 0 {
+                    failure = Some(self.reason.clone());
+                }
             } else if container.ready && state.is_some_and(|state| state.running.is_some()) {
                 has_running = true;
                 self.ready += 1;
             }
         }
-        if self.reason == "Completed" && has_running {
-            self.reason = if has_condition(status, "Ready") { "Running" } else { "NotReady" }.to_owned();
+        // One container that is done does not speak for the others.
+        if self.reason == "Completed" {
+            self.reason = match (has_running, failure) {
+                (true, _) if has_condition(status, "Ready") => "Running".to_owned(),
+                (_, Some(failure)) => failure,
+                (true, None) => "NotReady".to_owned(),
+                (false, None) => return,
+            };
         }
     }
 }
@@ -197,6 +206,9 @@ mod tests {
         check(one(), json!({"phase": "Pending"}), false, ["0/1", "Pending", "0"]);
         check(one(), json!({"phase": "Running", "containerStatuses": [running]}), false, ["1/1", "Running", "0"]);
         check(one(), json!({"phase": "Running", "containerStatuses": [running]}), true, ["1/1", "Terminating", "0"]);
+        let ended = |code: i32, reason: &str| json!({"name": reason, "state": {"terminated": {"exitCode": code, "reason": reason}}});
+        let mixed = json!({"phase": "Failed", "containerStatuses": [ended(0, "Completed"), ended(1, "Error")]});
+        check(one(), mixed, false, ["0/1", "Error", "0"]);
         check(one(), json!({"phase": "Succeeded"}), true, ["0/1", "Succeeded", "0"]);
         check(
             one(),

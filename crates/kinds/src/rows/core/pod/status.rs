@@ -2,10 +2,20 @@
 
 use std::net::IpAddr;
 
-use api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodSpec, PodStatus};
+use api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodIP, PodSpec, PodStatus};
 use api::{FieldErrors, Path, names};
 
 use crate::validation::{self, each, pod_meta, shown};
+
+/// The address and the list say the same. Where they differ the address wins: its writer may not know the list.
+pub fn default_ips(status: &mut PodStatus) {
+    let first = status.pod_ips.iter().flatten().next().map(|first| &first.ip);
+    match status.pod_ip.as_ref().filter(|ip| !ip.is_empty()) {
+        None => status.pod_ip = first.cloned(),
+        Some(ip) if first != Some(ip) => status.pod_ips = Some(vec![PodIP { ip: ip.clone() }]),
+        Some(_) => {}
+    }
+}
 
 /// A writer that knows nothing of observed generations leaves them as they were (upstream: preserveOldObservedGeneration).
 pub fn keep_observed_generations(new: &mut PodStatus, old: Option<&PodStatus>) {
@@ -126,14 +136,7 @@ fn claims(errors: &mut FieldErrors, path: &Path, status: &PodStatus, spec: &PodS
 
 fn pod_ips(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus) {
     let list = |status: &PodStatus| -> Vec<String> { status.pod_ips.iter().flatten().map(|ip| ip.ip.clone()).collect() };
-    let (ips, path) = (list(status), path.child("podIPs"));
-    family(errors, &path, &ips, &list(before), &shown(&status.pod_ips));
-    let first = status.pod_ip.as_deref().unwrap_or_default();
-    if first.is_empty() != ips.is_empty() {
-        errors.invalid(&path, &shown(&status.pod_ips), "podIP and podIPs must either both be set or both be unset");
-    } else if let Some(ip) = ips.first().filter(|ip| *ip != first) {
-        errors.invalid(&path.index(0).child("ip"), ip, "must be equal to `podIP`");
-    }
+    family(errors, &path.child("podIPs"), &list(status), &list(before), &shown(&status.pod_ips));
 }
 
 fn host_ips(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus) {

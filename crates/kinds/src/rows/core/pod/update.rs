@@ -176,16 +176,34 @@ pub fn prepare_resize(new: &mut Pod, old: &Pod) {
     *new = old.clone();
     let spec = new.spec.get_or_insert_default();
     spec.resources = sent.resources;
-    let merge = |old: &mut [Container], sent: &[Container]| {
-        for container in old {
-            if let Some(sent) = sent.iter().find(|sent| sent.name == container.name) {
-                container.resources.clone_from(&sent.resources);
-                container.resize_policy.clone_from(&sent.resize_policy);
-            }
+    let merge = |old: &mut Vec<Container>, sent: Vec<Container>| {
+        // Other containers than the pod's stay as they were sent, to be refused.
+        if !old.iter().map(|old| &old.name).eq(sent.iter().map(|sent| &sent.name)) {
+            *old = sent;
+            return;
+        }
+        for (container, sent) in old.iter_mut().zip(sent) {
+            (container.resources, container.resize_policy) = (sent.resources, sent.resize_policy);
         }
     };
-    merge(&mut spec.containers, &sent.containers);
-    merge(spec.init_containers.as_deref_mut().unwrap_or_default(), sent.init_containers.as_deref().unwrap_or_default());
+    merge(&mut spec.containers, sent.containers);
+    let sent = sent.init_containers.unwrap_or_default();
+    if spec.init_containers.is_some() || !sent.is_empty() {
+        merge(spec.init_containers.get_or_insert_default(), sent);
+    }
+}
+
+/// Refuses other containers than the pod has, and says whether there were none.
+fn same_containers(errors: &mut FieldErrors, field: &str, new: &[Container], old: &[Container]) -> bool {
+    let path = Path::new("spec").child(field);
+    if new.len() != old.len() {
+        errors.forbidden(&path, &format!("{field} may not be added or removed on resize"));
+    } else if let Some(index) = new.iter().zip(old).position(|(new, old)| new.name != old.name) {
+        errors.forbidden(&path.index(index).child("name"), &format!("{field} may not be renamed or reordered on resize"));
+    } else {
+        return true;
+    }
+    false
 }
 
 /// A resize changes cpu and memory only, and never the class of service.
@@ -198,6 +216,12 @@ pub fn validate_resize(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
         errors.forbidden(&Path::default(), &format!("{what} pods cannot be resized"));
         return;
     }
+    let (inits, old_inits) = (spec.init_containers.as_deref().unwrap_or_default(), before.init_containers.as_deref().unwrap_or_default());
+    if !same_containers(errors, "containers", &spec.containers, &before.containers)
+        || !same_containers(errors, "initContainers", inits, old_inits)
+    {
+        return;
+    }
     let path = Path::new("spec");
     if super::qos::class(spec) != super::qos::class(before) {
         errors.invalid(&path, super::qos::class(spec), "Pod QOS Class may not change as a result of resizing");
@@ -205,7 +229,6 @@ pub fn validate_resize(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
     let count = errors.0.len();
     resized_pod(errors, &path, spec.resources.as_ref(), before.resources.as_ref());
     resized(errors, &path.child("containers"), &spec.containers, &before.containers, &path, "only cpu and memory resources are mutable");
-    let (inits, old_inits) = (spec.init_containers.as_deref().unwrap_or_default(), before.init_containers.as_deref().unwrap_or_default());
     for (index, (new, old)) in inits.iter().zip(old_inits).enumerate() {
         if old.restart_policy.as_deref() != Some("Always") {
             if new != old {

@@ -59,6 +59,10 @@ impl Kind for Service {
         if let (Some(new), Some(old)) = (&mut self.spec, &old.spec) {
             drop_type_dependent(new, old);
             keep_allocated(new, old);
+            // Nobody would take the addresses of a balancer away later.
+            if let Some(status) = self.status.as_mut().filter(|_| new.type_.as_deref() != Some("LoadBalancer")) {
+                status.load_balancer = Some(Default::default());
+            }
         }
     }
 
@@ -171,14 +175,15 @@ fn default_spec(spec: &mut ServiceSpec) {
     let type_ = spec.type_.as_deref().unwrap_or_default();
     if matches!(type_, "NodePort" | "LoadBalancer" | "ClusterIP") {
         set(&mut spec.internal_traffic_policy, "Cluster".to_owned());
+    } else if type_ == "ExternalName" {
+        spec.internal_traffic_policy = None;
     }
     if type_ == "LoadBalancer" {
         set(&mut spec.allocate_load_balancer_node_ports, true);
     }
     // The two say the same (pkg/registry/core/service/strategy.go: NormalizeClusterIPs).
-    match (&spec.cluster_ip, &spec.cluster_ips) {
-        (Some(ip), None) if !ip.is_empty() => spec.cluster_ips = Some(vec![ip.clone()]),
-        _ => {}
+    if let Some(ip) = spec.cluster_ip.as_ref().filter(|ip| !ip.is_empty() && spec.cluster_ips.as_ref().is_none_or(Vec::is_empty)) {
+        spec.cluster_ips = Some(vec![ip.clone()]);
     }
 }
 
@@ -191,6 +196,10 @@ fn keep_allocated(new: &mut ServiceSpec, old: &ServiceSpec) {
         }
         if new.cluster_ips.as_ref().is_none_or(Vec::is_empty) && new.cluster_ip == old.cluster_ip {
             new.cluster_ips.clone_from(&old.cluster_ips);
+        }
+        // A patch of the address alone means the list too. Tools that make a Service anew know the refusal by its words.
+        if new.cluster_ip != old.cluster_ip && new.cluster_ips == old.cluster_ips {
+            new.cluster_ips = new.cluster_ip.clone().map(|ip| vec![ip]);
         }
     }
     if needs_node_port(old) && needs_node_port(new) {
