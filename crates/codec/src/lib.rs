@@ -18,7 +18,7 @@ use kube_core::{DynamicObject, PartialObjectMeta, Resource, TypeMeta};
 pub use serde_json::Error;
 use serde_json::Value;
 
-pub use self::part::{About, AnyPart, Fields, List, Map, Part, Slot, View, places};
+pub use self::part::{About, AnyPart, Fields, List, Map, Part, Slot, View, go_zero, places};
 pub use self::quick::Manner;
 pub use self::scan::Cursor;
 pub use self::unicode::mended;

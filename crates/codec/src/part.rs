@@ -221,7 +221,7 @@ plain! {
 }
 
 /// 0001-01-01, which stands for no time where there must be one.
-fn go_zero() -> k8s_openapi::jiff::Timestamp {
+pub fn go_zero() -> k8s_openapi::jiff::Timestamp {
     k8s_openapi::jiff::Timestamp::constant(-62_135_596_800, 0)
 }
 

@@ -19,6 +19,9 @@ pub fn conditions(errors: &mut FieldErrors, path: &Path, conditions: &[Condition
         if let Some(generation) = condition.observed_generation.filter(|generation| *generation < 0) {
             errors.invalid(&path.child("observedGeneration"), generation, "must be greater than or equal to zero");
         }
+        if condition.last_transition_time.0 == codec::go_zero() {
+            errors.required(&path.child("lastTransitionTime"), "");
+        }
         reason(errors, &path.child("reason"), &condition.reason);
         if condition.message.len() > MAX_MESSAGE {
             errors.too_long(&path.child("message"), MAX_MESSAGE);

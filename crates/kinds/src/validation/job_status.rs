@@ -153,8 +153,10 @@ fn changes(errors: &mut FieldErrors, status: &JobStatus, before: &JobStatus, spe
     if holds(before, "SuccessCriteriaMet") && !holds(status, "SuccessCriteriaMet") {
         invalid_unseen(errors, &path.child("conditions"), "cannot disable the SuccessCriteriaMet=True condition");
     }
+    // Such a Job may be scaled down, below indexes that are done.
+    let is_elastic = spec.completion_mode.as_deref() == Some("Indexed") && spec.completions == spec.parallelism;
     for (field, new, old) in [("failed", status.failed, before.failed), ("succeeded", status.succeeded, before.succeeded)] {
-        if new.unwrap_or(0) < old.unwrap_or(0) {
+        if new.unwrap_or(0) < old.unwrap_or(0) && !(is_elastic && field == "succeeded") {
             errors.invalid(&path.child(field), new.unwrap_or(0), &format!("cannot decrease the {field} counter"));
         }
     }
@@ -163,7 +165,8 @@ fn changes(errors: &mut FieldErrors, status: &JobStatus, before: &JobStatus, spe
     {
         errors.invalid(&path.child("completionTime"), &shown(new), "completionTime cannot be mutated");
     }
-    if before.start_time.is_some() && status.start_time != before.start_time && spec.suspend != Some(true) {
+    let resumes = holds(before, "Suspended") && !holds(status, "Suspended");
+    if before.start_time.is_some() && status.start_time != before.start_time && spec.suspend != Some(true) && !resumes {
         errors.required(&path.child("startTime"), "startTime cannot be removed for unsuspended job");
     }
 }

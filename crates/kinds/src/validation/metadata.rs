@@ -26,7 +26,8 @@ pub fn object_meta(info: &KindInfo, meta: &ObjectMeta, errors: &mut FieldErrors)
     let path = Path::new("metadata");
     if let Some(prefix) = meta.generate_name.as_deref().filter(|prefix| !prefix.is_empty()) {
         let masked = match prefix.strip_suffix('-') {
-            Some(start) if !start.is_empty() => format!("{start}a"),
+            // As upstream, the letter before it is not looked at either: the longest name of an owner, and a dash, is a prefix.
+            Some(start) if let Some((last, _)) = start.char_indices().next_back() => format!("{}a", &start[..last]),
             _ => prefix.to_owned(),
         };
         each(errors, &path.child("generateName"), prefix, name_problems(info.name_rule, &masked));

@@ -1,7 +1,6 @@
 //! TokenReview: answered at once, never stored.
 
 use api::authentication::v1::TokenReview;
-use api::{FieldErrors, Path};
 
 use crate::kind::{Kind, KindInfo, Scope};
 
@@ -14,8 +13,4 @@ impl Kind for TokenReview {
         schema: "io.k8s.api.authentication.v1.TokenReview",
         ..KindInfo::of::<Self>()
     };
-
-    fn validate(&self, errors: &mut FieldErrors) {
-        crate::validation::required(errors, &Path::new("spec").child("token"), &self.spec.token, "");
-    }
 }

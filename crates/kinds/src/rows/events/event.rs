@@ -96,8 +96,12 @@ impl Kind for Event {
 }
 
 fn series(errors: &mut FieldErrors, event: &Event) {
-    if event.series.as_ref().is_some_and(|series| series.count < 2) {
+    let Some(series) = &event.series else { return };
+    if series.count < 2 {
         errors.invalid(&Path::new("series.count"), "", "should be at least 2");
+    }
+    if series.last_observed_time.0 == codec::go_zero() {
+        errors.required(&Path::new("series.lastObservedTime"), "");
     }
 }
 
