@@ -77,6 +77,8 @@ pub enum FoldKind {
     /// `optMap`, `optFlatMap`: over an optional value.
     OptMap,
     OptFlatMap,
+    /// `cel.bind`: the variable is the value itself.
+    Bind,
 }
 
 #[derive(Debug)]

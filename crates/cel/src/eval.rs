@@ -191,6 +191,9 @@ impl<'a> Run<'_, 'a> {
         if matches!(fold.kind, FoldKind::OptMap | FoldKind::OptFlatMap) {
             return self.over_optional(fold, range);
         }
+        if fold.kind == FoldKind::Bind {
+            return self.with(range, &fold.body);
+        }
         let items = items_of(range, fold.pairs)?;
         let depth = self.locals.len();
         let result = self.over_items(fold, items);
@@ -203,10 +206,16 @@ impl<'a> Run<'_, 'a> {
     fn over_optional(&mut self, fold: &'a FoldNode, range: Value<'a>) -> Result<Value<'a>> {
         let Value::Optional(value) = range else { return Err(Error::no_overload()) };
         let Some(value) = value else { return Ok(Value::Optional(None)) };
-        self.locals.push(value.as_ref().clone());
-        let result = self.eval(&fold.body);
+        let result = self.with(value.as_ref().clone(), &fold.body)?;
+        Ok(if fold.kind == FoldKind::OptMap { Value::some(result) } else { result })
+    }
+
+    /// With one more variable.
+    fn with(&mut self, value: Value<'a>, body: &'a Node) -> Result<Value<'a>> {
+        self.locals.push(value);
+        let result = self.eval(body);
         self.locals.pop();
-        Ok(if fold.kind == FoldKind::OptMap { Value::some(result?) } else { result? })
+        result
     }
 
     /// One turn: the variables are set, the filter asked. `None`: it does not pass.
@@ -288,7 +297,7 @@ impl<'a> Run<'_, 'a> {
                         pairs.push((key, value));
                     }
                 }
-                FoldKind::OptMap | FoldKind::OptFlatMap => return Err(Error::no_overload()),
+                FoldKind::OptMap | FoldKind::OptFlatMap | FoldKind::Bind => return Err(Error::no_overload()),
             }
         }
         if let Some(error) = failed {

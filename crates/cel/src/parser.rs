@@ -350,8 +350,8 @@ impl Parser {
     }
 
     /// A method, or one of the macros that look like one.
-    fn method(&self, at: usize, of: Expr, name: String, mut args: Vec<Expr>) -> Result<Expr, Fault> {
-        use FoldKind::{All, Entries, Exists, ExistsOne, Filter, List, Map, OptFlatMap, OptMap, Sort};
+    fn method(&self, at: usize, mut of: Expr, name: String, mut args: Vec<Expr>) -> Result<Expr, Fault> {
+        use FoldKind::{All, Bind, Entries, Exists, ExistsOne, Filter, List, Map, OptFlatMap, OptMap, Sort};
         // How many names a macro binds, and whether a filter stands before its body.
         let (kind, names, filtered) = match (name.as_str(), args.len()) {
             ("all", 2) => (All, 1, false),
@@ -372,6 +372,10 @@ impl Parser {
             ("sortBy", 2) => (Sort, 1, false),
             ("optMap", 2) => (OptMap, 1, false),
             ("optFlatMap", 2) => (OptFlatMap, 1, false),
+            ("bind", 3) if matches!(&of.kind, Kind::Name(name) if name == "cel") => {
+                of = args.remove(1);
+                (Bind, 1, false)
+            }
             _ => return self.node(at, Kind::Call { name, target: Some(Box::new(of)), args }),
         };
         let mut bound = Vec::new();

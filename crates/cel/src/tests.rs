@@ -86,6 +86,7 @@ fn documented_libraries() {
             "{'a': {'b': 1}}.?a.b == optional.of(1) && {'a': 1}.?c.orValue(3) == 3 && [1][?4].or(optional.of(7)).value() == 7",
             "[?optional.none(), 1] == [1] && {?'a': optional.of(1), ?'b': optional.none()} == {'a': 1}",
             "optional.of(2).optMap(x, x * 2).value() == 4 && !optional.none().optFlatMap(x, optional.of(x)).hasValue()",
+            "cel.bind(a, {'b': [1, 2]}, cel.bind(b, a.b, b.all(x, x <= size(b)) && cel.bind(a, 'c', a + a) == 'cc'))",
             "jsonpatch.escapeKey('a/b~c') == 'a~1b~0c'",
         ],
     );

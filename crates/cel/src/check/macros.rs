@@ -13,6 +13,7 @@ impl Checker<'_> {
         let any = || Bounded::unlimited(Type::Dyn);
         let pairs = fold.names.len() == 2;
         let (key, value) = match (&range.ty, fold.kind) {
+            (ty, FoldKind::Bind) => (any(), Bounded { ty: ty.clone(), max: range.size.max }),
             (Type::Optional(inner), FoldKind::OptMap | FoldKind::OptFlatMap) => (any(), Bounded::unlimited(inner.as_ref().clone())),
             (Type::Dyn, _) => (any(), any()),
             (Type::List(list), kind) if !matches!(kind, FoldKind::OptMap | FoldKind::OptFlatMap) => (Type::Int.into(), list.items.clone()),
@@ -34,6 +35,7 @@ impl Checker<'_> {
             let is_key = index == 0 && (bound.len() == 2 || !matches!(range.ty, Type::List(_)));
             let trail = match fold.kind {
                 FoldKind::OptMap | FoldKind::OptFlatMap => Trail::Start,
+                FoldKind::Bind => range.trail.clone(),
                 _ => self.step(&range.trail, if is_key { Step::Key } else { Step::Inner }),
             };
             self.locals.push((name.clone(), value.clone(), trail));
@@ -65,12 +67,16 @@ impl Checker<'_> {
             FoldKind::Map => (Type::map(bound.first().map_or(Type::Dyn, |key| key.ty.clone()), made), 3),
             FoldKind::Entries => (body.ty.clone(), 2),
             FoldKind::OptMap => (Type::optional(body.ty.clone()), 1),
-            FoldKind::OptFlatMap => (body.ty.clone(), 1),
+            FoldKind::OptFlatMap | FoldKind::Bind => (body.ty.clone(), 1),
         };
-        let turns = if matches!(fold.kind, FoldKind::OptMap | FoldKind::OptFlatMap) { 1 } else { range.size.max };
+        let turns = if matches!(fold.kind, FoldKind::OptMap | FoldKind::OptFlatMap | FoldKind::Bind) { 1 } else { range.size.max };
         let turn = filter.as_ref().map_or(0, |filter| filter.cost).saturating_add(body.cost).saturating_add(step);
         let cost = range.cost.saturating_add(turn.saturating_mul(turns)).saturating_add(1);
-        let size = if cost::is_scalar(&ty) { Size::ONE } else { Size::up_to(turns) };
+        let size = match fold.kind {
+            FoldKind::Bind => body.size,
+            _ if cost::is_scalar(&ty) => Size::ONE,
+            _ => Size::up_to(turns),
+        };
         let node =
             FoldNode { kind: fold.kind, range: range.node, pairs: fold.names.len() == 2, filter: filter.map(|f| f.node), body: body.node };
         Typed::new(Node::Fold(Box::new(node)), ty, size, cost)
