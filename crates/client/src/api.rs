@@ -349,9 +349,34 @@ async fn send(client: &Client, request: Requested) -> Result<Response<Body>> {
         return Ok(response);
     }
     let bytes = response.into_body().collect().await?.to_bytes();
-    let status = serde_json::from_slice::<Status>(&bytes).unwrap_or_else(|_| {
+    let mut status = serde_json::from_slice::<Status>(&bytes).unwrap_or_else(|_| {
         // Something on the way answered, not the server.
         Status::failure(String::from_utf8_lossy(&bytes).trim(), "not a Status").with_code(code.as_u16())
     });
+    // A patch names a uid to be sure of its object. Where another one has taken the name, the server calls that a change of the uid.
+    if status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.field == "metadata.uid") {
+        (status.code, status.reason) = (409, "Conflict".to_owned());
+    }
     Err(Error::Api(status.boxed()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::script::Script;
+
+    #[tokio::test]
+    async fn a_patch_that_meets_another_object_is_a_conflict() {
+        for (field, is_conflict) in [("metadata.uid", true), ("metadata.name", false)] {
+            let causes = json!([{"reason": "FieldValueInvalid", "message": "field is immutable", "field": field}]);
+            let refusal = json!({"kind": "Status", "status": "Failure", "reason": "Invalid", "code": 422, "details": {"causes": causes}});
+            let script = Script::new([refusal.to_string()]);
+            script.code(0, 422);
+            let accounts = Api::<ServiceAccount>::namespaced(script.client(), "a");
+            let error = accounts.patch("a", &PatchParams::default(), &Patch::Merge(json!({}))).await.expect_err("a refusal");
+            assert_eq!(matches!(error, Error::Api(status) if status.is_conflict()), is_conflict);
+        }
+    }
 }
