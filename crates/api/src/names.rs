@@ -229,9 +229,9 @@ pub fn in_range(value: i64, min: i64, max: i64) -> Vec<String> {
     if (min..=max).contains(&value) { Vec::new() } else { vec![format!("must be between {min} and {max}, inclusive")] }
 }
 
-/// A user or group number.
+/// A user or group number. Upstream ends at half of what the kernel takes; our earlier versions took all, and their workloads must still get pods.
 pub fn id_number(id: i64) -> Vec<String> {
-    in_range(id, 0, i64::from(i32::MAX))
+    if u32::try_from(id).is_ok() { Vec::new() } else { in_range(id, 0, i64::from(i32::MAX)) }
 }
 
 pub fn percent(text: &str) -> Vec<String> {

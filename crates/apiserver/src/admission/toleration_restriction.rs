@@ -54,14 +54,13 @@ fn covers(wide: &Toleration, other: &Toleration) -> bool {
     }
 }
 
-/// Both lists without what another toleration covers.
+/// Both lists without what a toleration of the other one covers. The first, a pod's, may be long: it is not compared with itself.
 pub fn merge(first: &[Toleration], second: &[Toleration]) -> Vec<Toleration> {
-    let all: Vec<&Toleration> = first.iter().chain(second).collect();
-    let mut merged: Vec<Toleration> = Vec::new();
-    for (at, toleration) in all.iter().enumerate() {
-        let is_covered_later = all[at + 1..].iter().any(|later| later != toleration && covers(later, toleration));
-        if !is_covered_later && !merged.iter().any(|kept| covers(kept, toleration)) {
-            merged.push((*toleration).clone());
+    let is_covered = |toleration: &Toleration, by: &[Toleration]| by.iter().any(|wide| wide != toleration && covers(wide, toleration));
+    let mut merged: Vec<Toleration> = first.iter().filter(|own| !is_covered(own, second)).cloned().collect();
+    for (at, toleration) in second.iter().enumerate() {
+        if !is_covered(toleration, &second[at + 1..]) && !merged.iter().any(|kept| covers(kept, toleration)) {
+            merged.push(toleration.clone());
         }
     }
     merged

@@ -1,5 +1,7 @@
 //! StatefulSet.
 
+use std::collections::HashSet;
+
 use api::apps::v1::{StatefulSet, StatefulSetSpec};
 use api::core::v1::{PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume};
 use api::{FieldErrors, Path, names};
@@ -181,11 +183,14 @@ fn completed(spec: &StatefulSetSpec) -> PodTemplateSpec {
     let mut template = spec.template.clone();
     let pod = template.spec.get_or_insert_default();
     (pod.hostname, pod.subdomain) = (None, None);
-    for claim in spec.volume_claim_templates.iter().flatten().rev() {
-        let (name, volumes) = (claim.metadata.name.clone().unwrap_or_default(), pod.volumes.get_or_insert_default());
-        volumes.retain(|volume| volume.name != name);
-        let source = PersistentVolumeClaimVolumeSource { claim_name: name.clone(), read_only: None };
-        volumes.insert(0, Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
+    let (mut claimed, mut volumes) = (HashSet::new(), Vec::new());
+    for name in spec.volume_claim_templates.iter().flatten().map(|claim| claim.metadata.name.as_deref().unwrap_or_default()) {
+        if claimed.insert(name) {
+            let source = PersistentVolumeClaimVolumeSource { claim_name: name.to_owned(), read_only: None };
+            volumes.push(Volume { name: name.to_owned(), persistent_volume_claim: Some(source), ..Volume::default() });
+        }
     }
+    volumes.extend(pod.volumes.take().into_iter().flatten().filter(|volume| !claimed.contains(volume.name.as_str())));
+    pod.volumes = Some(volumes);
     template
 }

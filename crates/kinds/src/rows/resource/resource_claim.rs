@@ -30,7 +30,10 @@ impl Kind for ResourceClaim {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        immutable(errors, &Path::new("spec"), &self.spec, &old.spec);
+        // Earlier versions stored it with fewer defaults.
+        let mut old = old.spec.clone();
+        devices::default_spec(&mut old);
+        immutable(errors, &Path::new("spec"), &self.spec, &old);
     }
 
     fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
@@ -57,5 +60,21 @@ impl Kind for ResourceClaim {
         }
         let state = words.join(",");
         vec![name(&self.metadata), json!(state), age(&self.metadata, now)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_that_was_stored_with_fewer_defaults_can_be_updated() {
+        let exactly = serde_json::json!({"deviceClassName": "a", "tolerations": [{"key": "a", "value": "b"}]});
+        let spec = serde_json::json!({"devices": {"requests": [{"name": "a", "exactly": exactly}]}});
+        let old = ResourceClaim { spec: serde_json::from_value(spec).unwrap(), ..ResourceClaim::default() };
+        let (mut new, mut errors) = (old.clone(), FieldErrors::default());
+        new.default_fields();
+        new.validate_update(&old, &mut errors);
+        assert!(new.spec != old.spec && errors.is_empty(), "{errors:?}");
     }
 }

@@ -23,7 +23,10 @@ impl Kind for ResourceClaimTemplate {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        immutable(errors, &Path::new("spec"), &self.spec, &old.spec);
+        // Earlier versions stored it with fewer defaults.
+        let mut old = old.spec.clone();
+        devices::default_spec(&mut old.spec);
+        immutable(errors, &Path::new("spec"), &self.spec, &old);
     }
 
     fn columns() -> &'static [Column] {
