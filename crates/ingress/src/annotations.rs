@@ -103,7 +103,7 @@ impl Wishes {
             number
         });
         let patience = Duration::from_secs(seconds.unwrap_or(PATIENCE_S));
-        let canary = is_canary.then(|| {
+        let mut canary = is_canary.then(|| {
             let mut number = |name: &str, default: u32, most: u32| match get(name).map(str::parse::<u32>) {
                 None => default,
                 Some(Ok(number)) if number <= most => number,
@@ -119,7 +119,10 @@ impl Wishes {
         for name in given.filter(|name| !KNOWN.contains(name)) {
             if GUARDS.contains(&name) && get(name) != Some("") {
                 allowed = Some(Vec::new());
-                faults.push(format!("{PREFIX}{name} cannot be enforced here, so all requests get 403"));
+                // Who may ask a canary is said by the other Ingress, so it is closed by its weight.
+                canary = canary.map(|(_, total)| (0, total));
+                let outcome = if is_canary { "this canary gets no requests" } else { "all requests get 403" };
+                faults.push(format!("{PREFIX}{name} cannot be enforced here, so {outcome}"));
             } else {
                 faults.push(format!("{PREFIX}{name} has no effect here"));
             }
@@ -204,6 +207,7 @@ mod tests {
         assert_eq!(canary(&[("canary", "true"), ("canary-weight", "30")]), (Some((30, 100)), 0));
         assert_eq!(canary(&[("canary", "true"), ("canary-weight", "300"), ("canary-weight-total", "1000")]), (Some((300, 1000)), 0));
         assert_eq!(canary(&[("canary", "true"), ("canary-weight", "300")]), (Some((0, 100)), 1));
+        assert_eq!(canary(&[("canary", "true"), ("canary-weight", "30"), ("auth-type", "basic")]), (Some((0, 100)), 1));
         assert_eq!(canary(&[("canary-weight", "30")]), (None, 0));
     }
 }

@@ -16,6 +16,7 @@ use crate::action::{Filters, Redirect, ToHttps};
 use crate::body::Held;
 use crate::letter::Letter;
 use crate::line::Heard;
+use crate::paths;
 use crate::routes::{Question, Route};
 use crate::targets::Targets;
 use crate::watch::{State, View};
@@ -126,10 +127,17 @@ async fn pass(
     let Found { route, filters, targets } = found;
     let action = &route.action;
     let path = filters.iter().filter_map(|filters| filters.path.as_ref()).next_back();
+    let path = match path {
+        Some(new) => Some(route.renewed(new, request.uri().path())),
+        // A pod that does not resolve dots would serve another path than the one that was judged.
+        None => match paths::plain(request.uri().path()) {
+            (judged, true) => Some(judged.into_owned()),
+            _ => None,
+        },
+    };
     let target = match path {
         None => Ok(request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"))),
-        Some(new) => {
-            let path = route.renewed(new, request.uri().path());
+        Some(path) => {
             // The new path may bring a query of its own.
             let mark = if path.contains('?') { '&' } else { '?' };
             PathAndQuery::try_from(request.uri().query().map_or(path.clone(), |query| format!("{path}{mark}{query}")))

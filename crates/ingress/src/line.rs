@@ -44,6 +44,7 @@ thread_local! {
 }
 
 /// Why there is no answer.
+#[derive(Clone)]
 pub enum Fault {
     /// There was no connection, so another pod can be asked.
     Connect(String),

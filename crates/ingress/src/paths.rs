@@ -34,7 +34,9 @@ fn unescaped(path: &str) -> String {
         let hex = piece.get(..2).filter(|hex| hex.bytes().all(|digit| digit.is_ascii_hexdigit())).unwrap_or_default();
         match u8::from_str_radix(hex, 16) {
             Ok(code) if code.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&code) => text.push(code.into()),
-            _ => {
+            // A lone `%` and what follows it must not become an escape that no rule has seen.
+            Err(_) => text.push_str("%25"),
+            Ok(_) => {
                 text.push('%');
                 text.push_str(&hex.to_ascii_uppercase());
             }
@@ -56,7 +58,8 @@ mod tests {
             ("//a///b", "/a/b", false),
             ("/%61%2fb", "/a/b", false),
             ("/.well-known/x..", "/.well-known/x..", false),
-            ("/a%20%c3%a4%3f%252e%é%4", "/a%20%C3%A4%3F%252e%é%4", false),
+            ("/a%20%c3%a4%3f%252e%é%4", "/a%20%C3%A4%3F%252e%25é%254", false),
+            ("/./%%36%31", "/%2561", true),
             ("/a/./b/../c", "/a/c", true),
             ("/a/b/%2e%2E", "/a/", true),
             ("/a/..%2f../../b", "/b", true),

@@ -8,9 +8,10 @@ use http::Response;
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
@@ -39,11 +40,15 @@ pub struct Secured {
 }
 
 type Way = (SocketAddr, Protocol);
+/// What comes of opening a connection, for all who wait for it. `None`: the pod speaks HTTP/1.1, so each needs its own.
+type Dial = OnceCell<Result<Option<http2::SendRequest<Held>>, Fault>>;
 
 #[derive(Default)]
 struct Kept {
     /// With when they were used last.
     all: HashMap<Way, Vec<(Asks, Instant)>>,
+    /// Those under way, and those that found HTTP/1.1: there nobody waits for another again.
+    dials: HashMap<Way, Arc<Dial>>,
     is_watched: bool,
 }
 
@@ -72,7 +77,8 @@ impl Backends {
             let is_new = kept.is_none();
             let asks = match kept.take() {
                 Some(asks) => asks,
-                None => self.open(way, letter.upgrades).await?,
+                None if letter.upgrades => self.open(way, true).await?,
+                None => self.dial(way).await?,
             };
             let answer = match asks {
                 Asks::One(mut asks) => {
@@ -98,6 +104,32 @@ impl Backends {
 
     fn has_tls(&self, protocol: Protocol) -> bool {
         protocol == Protocol::Https || self.secured.is_some()
+    }
+
+    /// One request opens a connection, and those that come meanwhile share it or its failure. If that one is given up, the next goes on.
+    async fn dial(&self, way: Way) -> Result<Asks, Fault> {
+        let dial = self.watched().dials.entry(way).or_default().clone();
+        let mut own = None;
+        let first = async {
+            // Another thread may have been done just now.
+            let opened = match self.take(way) {
+                Some(asks) => Ok(asks),
+                None => self.open(way, false).await,
+            };
+            if !matches!(opened, Ok(Asks::One(_))) {
+                self.kept.lock().dials.remove(&way);
+            }
+            match opened? {
+                Asks::Two(asks) => return Ok(Some(asks)),
+                asks => own = Some(asks),
+            }
+            Ok(None)
+        };
+        let shared = dial.get_or_init(|| first).await.clone()?;
+        match shared.map(Asks::Two).or(own) {
+            Some(asks) => Ok(asks),
+            None => self.open(way, false).await,
+        }
     }
 
     /// Only HTTP/1.1 `upgrades`.
@@ -147,15 +179,21 @@ impl Backends {
     }
 
     fn keep(&self, way: Way, asks: Asks) {
-        let mut kept = self.kept.lock();
-        let list = kept.all.entry(way).or_default();
+        let mut kept = self.watched();
         if matches!(asks, Asks::Two(_)) {
-            list.clear();
+            kept.all.remove(&way);
+            kept.dials.remove(&way);
         }
-        list.push((asks, base::clock::monotonic()));
+        kept.all.entry(way).or_default().push((asks, base::clock::monotonic()));
+    }
+
+    /// For putting in what has to be let go of some time.
+    fn watched(&self) -> MutexGuard<'_, Kept> {
+        let mut kept = self.kept.lock();
         if !std::mem::replace(&mut kept.is_watched, true) {
             tokio::spawn(watch(Arc::downgrade(&self.kept)));
         }
+        kept
     }
 }
 
@@ -169,7 +207,9 @@ async fn watch(kept: Weak<Mutex<Kept>>) {
             list.retain(|(asks, used)| used.elapsed() < IDLE && !matches!(asks, Asks::One(asks) if asks.is_closed()));
             !list.is_empty()
         });
-        kept.is_watched = !kept.all.is_empty();
+        let Kept { all, dials, .. } = &mut *kept;
+        dials.retain(|way, dial| Arc::strong_count(dial) > 1 || all.contains_key(way));
+        kept.is_watched = !kept.all.is_empty() || !kept.dials.is_empty();
         if !kept.is_watched {
             return;
         }

@@ -80,6 +80,45 @@ async fn pods_of_http2_hear_the_host() {
     }
 }
 
+#[tokio::test]
+async fn requests_that_wait_share_one_connection() {
+    let world = world().await;
+    for (name, protocol) in [("rpc", "GRPC"), ("safe", "HTTPS")] {
+        world.service(name, &[pod(protocol == "HTTPS").await]).await;
+        let notes = json!({"nginx.ingress.kubernetes.io/backend-protocol": protocol});
+        let spec = json!({"rules": [rule(name, name)]});
+        world.create::<api::networking::v1::Ingress>(json!({"metadata": {"name": name, "annotations": notes}, "spec": spec})).await;
+        // An upgrade leaves no connection behind.
+        let upgrade = format!("GET / HTTP/1.1\r\nhost: {name}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n");
+        while !read_head(&mut world.send(&upgrade).await).await.starts_with("HTTP/1.1 101") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let (mut streams, mut peers) = (Vec::new(), std::collections::BTreeSet::new());
+        for _ in 0..8 {
+            streams.push(world.send(&format!("GET / HTTP/1.1\r\nhost: {name}\r\nconnection: close\r\n")).await);
+        }
+        // All are whole at once.
+        for stream in &mut streams {
+            stream.write_all(b"\r\n").await.unwrap();
+        }
+        for stream in streams {
+            let answer = all_of(stream).await;
+            peers.insert(answer.rsplit_once(" from ").unwrap().1.to_owned());
+        }
+        assert_eq!(peers.len(), 1, "{protocol}: {peers:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_hears_the_path_that_was_judged() {
+    let world = world().await;
+    world.site("web", pod(false).await, ("ssl-redirect", "false")).await;
+    for (path, expected) in [("/admin/../x?a=/../b", "/x?a=/../b"), ("/admin/users/..%2F..%2Fx", "/x"), ("/a%2Fb//c", "/a%2Fb//c")] {
+        let heard = world.ask("web.com", path).await;
+        assert!(heard.contains(&format!("HTTP/1.1 {expected} ")), "{heard}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_of_http1_hear_all() {
     let world = world().await;
