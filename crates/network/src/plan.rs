@@ -22,6 +22,8 @@ const VXLAN_ID: u32 = 79;
 const VXLAN_PORT: u16 = 4789;
 /// Bytes that VXLAN adds to a packet over IPv4.
 const VXLAN_OVERHEAD: u32 = 50;
+/// The kernel takes IPv6 off an interface with a smaller MTU (RFC 8200, 5).
+const LEAST_IPV6_MTU: u32 = 1280;
 
 /// How pods of other nodes are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -91,7 +93,7 @@ pub fn plan(snapshot: &Snapshot) -> Option<NetworkPlan> {
         return None;
     }
     let vxlan = vxlan(snapshot);
-    let mtu = vxlan.as_ref().map_or(snapshot.uplink_mtu, |v| v.mtu);
+    let mtu = vxlan.as_ref().map_or(pod_mtu(snapshot, 0), |v| v.mtu);
     let pods = pods(snapshot);
     let mut plan = NetworkPlan {
         bridge: Bridge { name: BRIDGE.into(), mtu, gateways: snapshot.this.pod_cidrs.iter().filter_map(gateway).collect() },
@@ -133,6 +135,12 @@ fn is_near(snapshot: &Snapshot, other: &NodeNetwork, cidr: &IpNet) -> bool {
     common.is_some_and(|ip| snapshot.networks.iter().any(|network| network.contains(&ip)))
 }
 
+/// What the uplink leaves to pods. Where that is too little for their IPv6, the overlay's packets travel in fragments.
+fn pod_mtu(snapshot: &Snapshot, overhead: u32) -> u32 {
+    let has_ipv6 = snapshot.this.pod_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
+    snapshot.uplink_mtu.saturating_sub(overhead).max(if has_ipv6 { LEAST_IPV6_MTU } else { 0 })
+}
+
 fn vxlan(snapshot: &Snapshot) -> Option<Vxlan> {
     let is_needed = match snapshot.overlay {
         Overlay::None => false,
@@ -140,7 +148,7 @@ fn vxlan(snapshot: &Snapshot) -> Option<Vxlan> {
         Overlay::Auto => snapshot.others.iter().any(|other| other.pod_cidrs.iter().any(|cidr| !is_near(snapshot, other, cidr))),
     };
     let local = *snapshot.this.internal_ips.first().filter(|_| is_needed)?;
-    let mtu = snapshot.uplink_mtu.saturating_sub(if local.is_ipv4() { VXLAN_OVERHEAD } else { VXLAN_OVERHEAD + 20 });
+    let mtu = pod_mtu(snapshot, if local.is_ipv4() { VXLAN_OVERHEAD } else { VXLAN_OVERHEAD + 20 });
     let addresses = snapshot.this.pod_cidrs.iter().map(|c| IpNet::from(c.network())).collect();
     Some(Vxlan { local, mac: Mac::of_ip(local), mtu, addresses })
 }
@@ -368,6 +376,17 @@ mod tests {
         let ways: Vec<(String, &str)> = plan.routes.iter().map(|route| (route.dst.to_string(), route.link.as_str())).collect();
         assert_eq!(ways, [("10.244.1.0/24".to_owned(), ""), ("10.244.2.0/24".to_owned(), OVERLAY)]);
         assert_eq!((plan.neighbours.len(), plan.bridge.mtu), (2, 1450));
+    }
+
+    #[test]
+    fn a_narrow_uplink_leaves_pods_their_ipv6() {
+        let mtus = |snapshot: &Snapshot| plan(snapshot).map(|plan| (plan.bridge.mtu, plan.vxlan.map(|vxlan| vxlan.mtu))).unwrap();
+        let mut narrow = Snapshot { uplink_mtu: 1280, ..snapshot(Overlay::Vxlan) };
+        assert_eq!(mtus(&narrow), (1230, Some(1230)));
+        narrow.this.pod_cidrs.push("fd00:244::/64".parse().unwrap());
+        assert_eq!(mtus(&narrow), (1280, Some(1280)));
+        assert_eq!(mtus(&Snapshot { uplink_mtu: 1500, ..narrow.clone() }), (1450, Some(1450)));
+        assert_eq!(mtus(&Snapshot { uplink_mtu: 1200, overlay: Overlay::None, ..narrow }), (1280, None));
     }
 
     #[test]
