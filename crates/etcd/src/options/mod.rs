@@ -487,6 +487,12 @@ mod tests {
     }
 
     #[test]
+    fn envtest_finds_its_flag_in_the_help() {
+        let help = <Line as clap::CommandFactory>::command().render_long_help().to_string();
+        assert!(help.lines().any(|line| line.trim_start().starts_with("--unsafe-no-fsync")), "{help}");
+    }
+
+    #[test]
     fn a_kubeadm_command_line() {
         let options = parse(
             "--advertise-client-urls=https://10.0.0.1:2379 --cert-file=/pki/server.crt --client-cert-auth=true --data-dir=/var/lib/etcd \

@@ -235,7 +235,9 @@ impl Named {
 impl clap::Args for Named {
     fn augment_args(command: Command) -> Command {
         command.args(ROWS.iter().map(|(name, kind, _)| {
-            let arg = Arg::new(*name).long(*name).action(ArgAction::Set).hide(true);
+            let arg = Arg::new(*name).long(*name).action(ArgAction::Set);
+            // envtest looks for it in the help.
+            let arg = if *name == "unsafe-no-fsync" { arg.help("Has no effect: every write is synced") } else { arg.hide(true) };
             if *kind == Switch { arg.num_args(0..=1).require_equals(true).default_missing_value("true") } else { arg }
         }))
     }
