@@ -316,12 +316,7 @@ async fn the_python_client_works() {
     let (url, ca) = (format!("https://{}", setup.address), setup.folder.path().join("ca.crt"));
     let run = async |script| crate::server::python(script, &[&url, ca.to_str().unwrap()]).await;
     assert_eq!(run("port_forward.py").await, "HELLO None\nADDED p\n");
-    let expected = [
-        "PoolList {'size': 1}",
-        "{'replicas': 2}",
-        "422 Invalid value: \"object\": too large",
-        "MODIFIED {'size': 2}",
-        "DELETED {'size': 2}",
-    ];
+    let expected =
+        ["PoolList {'size': 1}", "{'replicas': 2}", "422 Invalid value: too large", "MODIFIED {'size': 2}", "DELETED {'size': 2}"];
     assert_eq!(run("custom_objects.py").await.lines().collect::<Vec<_>>(), expected);
 }

@@ -41,18 +41,17 @@ async fn rules_on_names_are_run() {
     for (mut thing, expected) in [
         (json!({"metadata": {"name": "a"}, "inner": inner(json!({"labels": {"a": "b"}}))}), ""),
         (json!({"metadata": {"generateName": "a-"}}), ""),
-        (json!({"metadata": {"name": "b"}}), r#"metadata.name: Invalid value: "string": failed rule: self.startsWith('a')"#),
-        (json!({"metadata": {"generateName": "b-"}}), r#"metadata.name: Invalid value: "string": failed rule: self.startsWith('a')"#),
-        (json!({"metadata": {"generateName": "a"}}), r#"metadata.generateName: Invalid value: "string": failed rule: self.endsWith('-')"#),
-        (
-            json!({"metadata": {"name": "a"}, "inner": inner(json!({}))}),
-            r#"inner.metadata: Invalid value: "object": failed rule: has(self.labels)"#,
-        ),
+        (json!({"metadata": {"name": "b"}}), r#"metadata.name: Invalid value: "b": failed rule: self.startsWith('a')"#),
+        (json!({"metadata": {"generateName": "a"}}), r#"metadata.generateName: Invalid value: "a": failed rule: self.endsWith('-')"#),
+        (json!({"metadata": {"name": "a"}, "inner": inner(json!({}))}), "inner.metadata: Invalid value: failed rule: has(self.labels)"),
     ] {
         (thing["apiVersion"], thing["kind"]) = ("example.com/v1".into(), "Thing".into());
         let refused = refusal(&server, THINGS, thing).await;
         assert_eq!(refused.split_once(" is invalid: ").unwrap_or_default().1, expected, "{refused}");
     }
+    let refused =
+        refusal(&server, THINGS, json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"generateName": "b-"}})).await;
+    assert!(refused.contains(r#"metadata.name: Invalid value: "b-"#), "{refused}");
 }
 
 #[tokio::test]
@@ -64,17 +63,14 @@ async fn defaults_must_keep_the_rules() {
     let around = json!({"type": "object", "default": {"size": 7}, "properties": {"size": number(1, small.clone())}});
     for (spec, expected) in [
         (number(1, small.clone()), ""),
-        (number(7, small.clone()), r#".default: Invalid value: "integer": too large"#),
-        (around, r#".default.size: Invalid value: "integer": too large"#),
-        (
-            json!({"type": "array", "maxItems": 3, "items": number(7, small.clone())}),
-            r#".items.default: Invalid value: "integer": too large"#,
-        ),
+        (number(7, small.clone()), ".default: Invalid value: 7: too large"),
+        (around, ".default.size: Invalid value: 7: too large"),
+        (json!({"type": "array", "maxItems": 3, "items": number(7, small.clone())}), ".items.default: Invalid value: 7: too large"),
         (json!({"type": "object", "maxProperties": 3, "additionalProperties": number(7, small)}), ""),
         (number(1, json!({"rule": "self == oldSelf"})), ""),
-        (number(1, json!({"rule": "self > oldSelf"})), r#".default: Invalid value: "integer": failed rule: self > oldSelf"#),
+        (number(1, json!({"rule": "self > oldSelf"})), ".default: Invalid value: 1: failed rule: self > oldSelf"),
         (number(1, first.clone()), ""),
-        (number(2, first), r#".default: Invalid value: "integer": it begins at 1"#),
+        (number(2, first), ".default: Invalid value: 2: it begins at 1"),
     ] {
         let refused = refusal(&server, DEFINITIONS, things(spec)).await;
         assert_eq!(refused.split_once("openAPIV3Schema.properties[spec]").unwrap_or_default().1, expected, "{refused}");

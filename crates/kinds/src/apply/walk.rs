@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::set::{Element, Node, Set};
 use crate::facts::{Shape, Special};
-use crate::schema::{Merge, Schema};
+use crate::schema::{Keys, Merge, Schema};
 
 /// How a place is walked, once the values there are known.
 enum Way<'s> {
@@ -43,7 +43,15 @@ fn implied(schema: Schema<'_>) -> Option<&'static Value> {
 fn element(merge: Merge<'_>, item: &Value) -> Option<Element> {
     match merge {
         Merge::Keyed(keys) => {
-            let mut fields: Vec<(&str, Value)> = keys.values(item).filter_map(|(name, value)| Some((name, value?))).collect();
+            // A key that Go always writes has its zero for a default: that it is missing is for validation to say.
+            let zero = |name: &str| match keys {
+                Keys::Built { item: Some(facts), .. } if item.is_object() => {
+                    facts.field(name).filter(|field| field.is_value).map(|field| field.shape.zero().clone())
+                }
+                _ => None,
+            };
+            let mut fields: Vec<(&str, Value)> =
+                keys.values(item).filter_map(|(name, value)| Some((name, value.or_else(|| zero(name))?))).collect();
             if fields.is_empty() {
                 return None;
             }

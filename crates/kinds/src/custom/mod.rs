@@ -332,7 +332,7 @@ impl Row for CustomRow {
     }
 
     fn decode(&self, json: &[u8]) -> Result<Box<dyn Object>, DecodeError> {
-        Ok(Box::new(self.object(serde_json::from_slice(json).map_err(|error| DecodeError(error.to_string()))?)?))
+        Ok(Box::new(self.object(crate::patch::parse(json).map_err(|error| DecodeError(error.to_string()))?)?))
     }
 
     fn from_value(&self, value: &Value) -> Result<Box<dyn Object>, DecodeError> {
@@ -428,7 +428,7 @@ impl Row for CustomRow {
     }
 
     fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String> {
-        let had = old.and_then(|old| old.meta().finalizers.as_deref()).unwrap_or_default();
+        let had: std::collections::HashSet<&String> = old.iter().flat_map(|old| old.meta().finalizers.iter().flatten()).collect();
         let is_plain = |name: &&String| !name.contains('/') && !matches!(name.as_str(), "orphan" | "foregroundDeletion" | "kubernetes");
         let warning = |name: &String| {
             let with = if name.contains('.') { " including a path (/)" } else { "" };

@@ -38,9 +38,14 @@ impl From<PatchError> for StatusError {
     }
 }
 
+/// The value of a JSON text, with broken letters read as Go reads them.
+pub fn parse(json: &[u8]) -> serde_json::Result<Value> {
+    serde_json::from_slice(json).or_else(|error| serde_json::from_slice(&codec::mended(json).ok_or(error)?))
+}
+
 /// Applies a merge patch of RFC 7386.
 pub fn json_merge(current: &Value, patch: &[u8]) -> Result<Value, PatchError> {
-    let patch: Value = serde_json::from_slice(patch).map_err(|e| PatchError::BadRequest(format!("error decoding patch: {e}")))?;
+    let patch = parse(patch).map_err(|e| PatchError::BadRequest(format!("error decoding patch: {e}")))?;
     if !patch.is_object() {
         return Err(PatchError::BadRequest("error decoding patch: a merge patch of an object must be an object".into()));
     }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::{MAX_JSON_PATCH_OPERATIONS, PatchError};
+use super::{MAX_JSON_PATCH_OPERATIONS, PatchError, parse};
 
 /// As deep as a JSON parser goes.
 const MAX_DEPTH: usize = 128;
@@ -13,7 +13,7 @@ const MAX_COPIED_BYTES: usize = 30 * 1024 * 1024;
 
 pub fn json_patch(current: &Value, patch: &[u8]) -> Result<Value, PatchError> {
     let malformed = |cause: &dyn std::fmt::Display| PatchError::BadRequest(format!("error decoding patch: {cause}"));
-    let operations = match serde_json::from_slice(patch).map_err(|error| malformed(&error))? {
+    let operations = match parse(patch).map_err(|error| malformed(&error))? {
         // What Go makes of a list to which nothing was appended.
         Value::Null => Vec::new(),
         Value::Array(list) if list.iter().all(Value::is_object) => list,

@@ -1,6 +1,6 @@
 //! Runs the rules on an object. What an update does not change may stay wrong: rules may have come later than the object.
 
-use api::{FieldErrors, Path};
+use api::field::{FieldError, FieldErrorKind, FieldErrors, Path};
 use cel::{Error, Value as Cel};
 use serde_json::Value;
 
@@ -151,14 +151,22 @@ impl Run<'_> {
         if refused && (is_transition || !self.ratchets || !before.is_unchanged(value)) {
             let detail = self.message(rule, &variables).unwrap_or_else(|| rule.text.clone());
             let path = rule.path.as_ref().map_or_else(|| path.clone(), |steps| path::below(path, steps));
+            let is_shown = !matches!(shown, "object" | "array");
             match rule.reason.as_deref() {
                 Some("FieldValueForbidden") => self.errors.forbidden(&path, &detail),
                 Some("FieldValueRequired") => self.errors.required(&path, &detail),
-                Some("FieldValueDuplicate") => self.errors.duplicate(&path, shown),
-                _ => self.errors.invalid(&path, shown, &detail),
+                Some("FieldValueDuplicate") if is_shown => self.errors.duplicate(&path, value),
+                Some("FieldValueDuplicate") => self.bare(FieldErrorKind::Duplicate, path, "Duplicate value".to_owned()),
+                _ if is_shown => self.errors.invalid(&path, value, &detail),
+                _ => self.bare(FieldErrorKind::Invalid, path, format!("Invalid value: {detail}")),
             }
         }
         Ok(())
+    }
+
+    /// An error that does not show its value.
+    fn bare(&mut self, kind: FieldErrorKind, path: Path, message: String) {
+        self.errors.0.push(FieldError { kind, path, message });
     }
 
     /// What the message's expression gives, if that can be used: one line that says something.

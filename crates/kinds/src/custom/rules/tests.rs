@@ -39,7 +39,7 @@ fn rules_judge_objects() {
         (
             json!({"rule": "self.minReplicas <= self.replicas"}),
             json!({"minReplicas": 3, "replicas": 2}),
-            r#"spec: Invalid value: "object": failed rule: self.minReplicas <= self.replicas"#,
+            "spec: Invalid value: failed rule: self.minReplicas <= self.replicas",
         ),
         (
             json!({"rule": "self.replicas < 2", "messageExpression": "'at most 1, not ' + string(self.replicas)", "fieldPath": ".replicas",
@@ -50,7 +50,7 @@ fn rules_judge_objects() {
         (
             json!({"rule": "self.replicas < 2", "message": "few", "messageExpression": "self.mode"}),
             json!({"replicas": 2}),
-            r#"spec: Invalid value: "object": few"#,
+            "spec: Invalid value: few",
         ),
         (
             json!({"rule": "self.replicas > 0"}),
@@ -72,7 +72,7 @@ fn transitions_need_a_value_before() {
     let spec = |mode: &str, port: i64| json!({"mode": mode, "ports": [{"name": "b", "port": port}]});
     assert_eq!(applied(&schema, spec("a", 1), None), [""; 0]);
     assert_eq!(applied(&schema, spec("a", 1), Some(spec("a", 1))), [""; 0]);
-    let expected = [r#"spec: Invalid value: "object": mode is immutable"#, r#"spec.ports[0].port: Invalid value: "integer": ports stay"#];
+    let expected = ["spec: Invalid value: mode is immutable", "spec.ports[0].port: Invalid value: 2: ports stay"];
     assert_eq!(applied(&schema, spec("b", 2), Some(spec("a", 1))), expected);
     let optional = self::schema(json!([{"rule": "oldSelf.hasValue() || self.replicas == 1", "optionalOldSelf": true}]));
     assert_eq!(applied(&optional, json!({"replicas": 2}), None).len(), 1);
@@ -149,7 +149,7 @@ fn keys_of_maps_are_paid_for_when_a_rule_runs() {
     let schema = json!({"type": "object", "properties": {"spec": {
         "type": "object", "maxProperties": 8, "additionalProperties": {"type": "string"}, "x-kubernetes-validations": rules}}});
     assert_eq!(applied(&schema, json!({"example.com/a": ""}), None), [""; 0]);
-    assert_eq!(applied(&schema, json!({"a b": ""}), None), [r#"spec: Invalid value: "object": no label"#]);
+    assert_eq!(applied(&schema, json!({"a b": ""}), None), ["spec: Invalid value: no label"]);
     let long = Value::Object([("a".repeat(1_000_000), json!(""))].into_iter().collect());
     assert!(applied(&schema, long, None).concat().contains("cost"));
 }

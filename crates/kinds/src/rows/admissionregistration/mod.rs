@@ -10,6 +10,7 @@ mod validating_admission_policy_binding;
 mod validating_webhook_configuration;
 mod webhooks;
 
+pub(super) use self::webhooks::client as webhook_client;
 use crate::row::{Row, TypedRow};
 use crate::row_version::version_row;
 

@@ -143,7 +143,7 @@ fn review_versions(errors: &mut FieldErrors, path: &Path, versions: &[String]) {
     }
 }
 
-fn client(errors: &mut FieldErrors, path: &Path, config: &WebhookClientConfig) {
+pub fn client(errors: &mut FieldErrors, path: &Path, config: &WebhookClientConfig) {
     match (&config.url, &config.service) {
         (None, None) | (Some(_), Some(_)) => errors.required(path, "exactly one of url or service is required"),
         (Some(address), None) => url(errors, &path.child("url"), address),

@@ -1,11 +1,13 @@
 //! Rules on definitions (apiextensions/validation: ValidateCustomResourceDefinition). Those on their versions are in `versions`.
 
+use api::admissionregistration::v1::{ServiceReference, WebhookClientConfig};
 use api::{FieldErrors, Path, names};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames,
 };
 
 use super::versions;
+use crate::rows::admissionregistration::webhook_client;
 use crate::validation::{immutable, one_of, required};
 
 const APPROVED: &str = "api-approved.kubernetes.io";
@@ -93,10 +95,11 @@ fn conversion(errors: &mut FieldErrors, path: &Path, conversion: &CustomResource
     }
     match webhook.and_then(|webhook| webhook.client_config.as_ref()) {
         None => errors.required(&client_path, "required when strategy is set to Webhook"),
-        Some(client) if client.url.is_some() == client.service.is_some() => {
-            errors.required(&client_path, "exactly one of url or service is required");
+        Some(client) => {
+            let service = client.service.clone();
+            let service = service.map(|to| ServiceReference { name: to.name, namespace: to.namespace, path: to.path, port: to.port });
+            webhook_client(errors, &client_path, &WebhookClientConfig { url: client.url.clone(), service, ca_bundle: None });
         }
-        Some(_) => {}
     }
     if versions.is_empty() {
         errors.required(&versions_path, "");

@@ -117,7 +117,7 @@ fn rules(cluster: &Cluster) -> Result<()> {
         )
     };
     let refused = cluster.kubectl_fails(&["apply", "-f", "-"], &object(3, "x"))?;
-    ensure!(refused.contains(r#"spec: Invalid value: "object": at least 3"#), "{refused}");
+    ensure!(refused.contains("spec: Invalid value: at least 3"), "{refused}");
     cluster.apply(&object(1, "x"))?;
     let refused = cluster.kubectl_fails(&["apply", "-f", "-"], &object(1, "z"))?;
     ensure!(refused.contains("mode is immutable"), "{refused}");
