@@ -34,8 +34,7 @@ impl NodeRestriction {
         let bound = |pod: Option<&Pod>| pod.and_then(|p| p.spec.as_ref()).and_then(|s| s.node_name.as_deref()) == Some(node);
         match (request.subresource, request.operation) {
             ("", Operation::Create) => self.new_pod(node, request),
-            // What an eviction deletes was asked about when it was created; it is asked about again here.
-            ("" | "eviction", Operation::Delete) if bound(request.old()) => Ok(()),
+            ("", Operation::Delete) if bound(request.old()) => Ok(()),
             ("", Operation::Delete) => Err(forbid(request, format!("node {node:?} can only delete pods with spec.nodeName set to itself"))),
             ("", _) => {
                 Err(forbid(request, format!("unexpected operation \"UPDATE\", node {node:?} can only create and delete mirror pods")))

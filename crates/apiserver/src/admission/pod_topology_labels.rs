@@ -43,15 +43,15 @@ impl Plugin for PodTopologyLabels {
     }
 
     fn resources(&self) -> &'static [&'static str] {
-        &["pods"]
+        &["pods", "bindings"]
     }
 
     fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
-            if !self.is_on || request.operation != Operation::Create || !request.info.group.is_empty() || request.info.resource != "pods" {
+            if !self.is_on || request.operation != Operation::Create || !request.info.group.is_empty() {
                 return Ok(());
             }
-            if request.subresource == "binding" {
+            if request.subresource == "binding" || request.info.resource == "bindings" {
                 if let Some(binding) = request.get_mut::<Binding>() {
                     self.copy(binding.target.name.as_deref(), &mut binding.metadata);
                 }

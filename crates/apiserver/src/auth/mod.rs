@@ -35,7 +35,7 @@ use rustls_pki_types::CertificateDer;
 pub use identity::{MASTERS, NODES, node_name, split_service_account};
 pub use options::AuthOptions;
 pub(crate) use remembered::Remembered;
-pub use service_account::WARN_SECONDS as TOKEN_WARN_SECONDS;
+pub use service_account::{DEFAULT_SECONDS as TOKEN_SECONDS, WARN_SECONDS as TOKEN_WARN_SECONDS};
 
 use crate::callouts::Callouts;
 

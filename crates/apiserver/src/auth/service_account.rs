@@ -21,7 +21,7 @@ use super::signer::Signer;
 use super::{AuthError, AuthOptions, Tokens, UserInfo, legacy_token};
 use crate::Objects;
 
-const DEFAULT_SECONDS: i64 = 3600;
+pub const DEFAULT_SECONDS: i64 = 3600;
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
 /// What the ServiceAccount admission plugin asks for; such tokens live a year, with a warning after this time.

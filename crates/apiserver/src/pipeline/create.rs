@@ -32,7 +32,11 @@ pub fn is_ending(call: &Call) -> bool {
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let (said, mut tries) = (call.record.mark(), 0);
     loop {
-        let object = body::object(call, bytes)?;
+        let mut object = body::object(call, bytes)?;
+        // `field: ""` is not to count as set. Pods are many, and spared the walk.
+        if call.info().kind != "Pod" {
+            kinds::written::settle(object.as_mut(), call.resource.row.schema());
+        }
         let wanted = shaped(call, object, &Ownership::Update(call.field_manager())).await?;
         let is_generated = is_empty(&wanted.meta().name);
         tries += 1;

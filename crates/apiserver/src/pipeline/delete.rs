@@ -176,11 +176,11 @@ async fn delete_unreadable(call: &Call, name: &str, options: &DeleteOptions, dry
 }
 
 /// Runs every stage of one delete.
-pub async fn delete_one(call: &Call, name: &str, options: &DeleteOptions, dry_run: bool) -> Result<Deleted, StatusError> {
+async fn delete_one(call: &Call, name: &str, options: &DeleteOptions, dry_run: bool) -> Result<Deleted, StatusError> {
     run(call, Step::new(Operation::Delete, name, dry_run), options).await
 }
 
-async fn run(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Deleted, StatusError> {
+pub async fn run(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Deleted, StatusError> {
     let Step { name, dry_run, .. } = step;
     for _ in 0..ATTEMPTS {
         let entry = get::read(call, name).await?.ok_or_else(|| call.not_found(name))?;

@@ -44,7 +44,10 @@ pub async fn find(call: &Call) -> Result<Found, StatusError> {
 }
 
 async fn stored(call: &Call, selection: &Selection) -> Result<Found, StatusError> {
-    call.query.number("timeoutSeconds")?;
+    // Only a watch minds it.
+    if let Err(error) = call.query.number("timeoutSeconds") {
+        call.record.warn([error.message().to_owned()]);
+    }
     let limit = call.query.number("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let version = select::revision(call.query.get("resourceVersion"))?;
     let token = call.query.text("continue");

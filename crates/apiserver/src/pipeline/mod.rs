@@ -195,7 +195,8 @@ async fn serve(
     if connects {
         seen.is_long = true;
         parts.headers.clone_from(&call.headers);
-        return sub::connect(&mut call, Request::from_parts(parts, body)).boxed().await;
+        let answer = sub::connect(&mut call, Request::from_parts(parts, body)).boxed().await?;
+        return Ok(warned(&call, seen, Ok(answer)));
     }
     if verb == "watch" {
         seen.is_long = true;

@@ -19,15 +19,26 @@ pub fn invalid(call: &Call, errors: &FieldErrors) -> StatusError {
     StatusError::invalid("meta.k8s.io", kind, "", errors)
 }
 
-/// An empty value is refused as well: its sender hardly meant to write.
+/// What upstream refuses and our earlier versions let pass does no harm: it is only warned of.
+pub fn tolerate(call: &Call, errors: &FieldErrors) {
+    if !errors.is_empty() {
+        call.record.warn(errors.0.iter().map(ToString::to_string));
+    }
+}
+
+/// An empty value asks for nothing.
 pub fn dry_run<'a>(call: &Call, values: impl Iterator<Item = &'a str>) -> Result<bool, StatusError> {
     let values: Vec<&str> = values.collect();
     if values.iter().all(|value| *value == "All") {
         return Ok(!values.is_empty());
     }
     let mut errors = FieldErrors::default();
-    errors.not_supported(&Path::new("dryRun"), &Value::from(values), &["All"]);
-    Err(invalid(call, &errors))
+    errors.not_supported(&Path::new("dryRun"), &Value::from(values.as_slice()), &["All"]);
+    if values.iter().any(|value| !matches!(*value, "All" | "")) {
+        return Err(invalid(call, &errors));
+    }
+    tolerate(call, &errors);
+    Ok(values.contains(&"All"))
 }
 
 /// `fieldManager` and `force` of a create, update or patch.
@@ -39,8 +50,12 @@ pub fn check(call: &Call) -> Result<(), StatusError> {
         let applies = content_type(&call.headers) == "application/apply-patch+yaml";
         if applies && manager.is_empty() {
             errors.required(&path(), "is required for apply patch");
+            // The apply of a Scale then counts as an update.
+            if call.subresource() != "scale" {
+                return Err(invalid(call, &errors));
+            }
         } else if forces && !applies {
-            errors.forbidden(&Path::new("force"), "may not be specified for non-apply patch");
+            call.record.warn(["force has no effect on a patch that is no apply".to_owned()]);
         }
     }
     if manager.len() > MAX_MANAGER_BYTES {
@@ -49,5 +64,6 @@ pub fn check(call: &Call) -> Result<(), StatusError> {
     if let Some((at, odd)) = manager.char_indices().find(|(_, letter)| letter.is_control()) {
         errors.invalid(&path(), manager, &format!("invalid character U+{:04X} (at position {at})", u32::from(odd)));
     }
-    if errors.is_empty() { Ok(()) } else { Err(invalid(call, &errors)) }
+    tolerate(call, &errors);
+    Ok(())
 }

@@ -31,7 +31,7 @@ pub enum Patch {
 }
 
 fn parse(bytes: &[u8]) -> Result<Value, StatusError> {
-    let value: Value = serde_json::from_slice(bytes).map_err(|e| StatusError::bad_request(format!("error decoding patch: {e}")))?;
+    let value = kinds::patch::parse(bytes).map_err(|e| StatusError::bad_request(format!("error decoding patch: {e}")))?;
     if value.is_object() { Ok(value) } else { Err(StatusError::bad_request("error decoding patch: it must be an object")) }
 }
 
@@ -55,7 +55,7 @@ impl Patch {
             }
         }?;
         call.record.sent(None, || match &patch {
-            Self::Json(bytes) | Self::Merge(bytes) | Self::Strategic(bytes) => serde_json::from_slice(bytes).unwrap_or_default(),
+            Self::Json(bytes) | Self::Merge(bytes) | Self::Strategic(bytes) => kinds::patch::parse(bytes).unwrap_or_default(),
             Self::Apply(value) => value.clone(),
         });
         Ok(patch)

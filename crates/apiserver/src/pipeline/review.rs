@@ -17,7 +17,7 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
     match (call.info().group, call.info().resource, call.verb) {
         ("", "componentstatuses", "list") => components::list(call).await,
         ("", "componentstatuses", "get") => components::one(call).await,
-        ("", "bindings", "create") => bind(call, bytes).await,
+        ("", "bindings", "create") => sub::binding::create_alone(call, bytes).await,
         (resource_metrics::GROUP, _, "get" | "list") => {
             let selection = Selection::of(call)?;
             let found = resource_metrics::answer(call, |entry| selection.matches(entry)).await?;
@@ -45,16 +45,4 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
         }
         _ => Err(method_not_allowed()),
     }
-}
-
-/// POST of a Binding to `bindings`: the same as to its pod's `binding`.
-async fn bind(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
-    let binding: api::core::v1::Binding = body::typed(call, bytes, "v1", "Binding")?;
-    let Some(pods) = call.core.table.now().find("", "v1", "pods").cloned() else { return Err(method_not_allowed()) };
-    let mut inner = call.shallow();
-    inner.resource = pods;
-    inner.path.resource = "pods".into();
-    inner.path.name = binding.metadata.name.clone();
-    inner.path.subresource = Some("binding".into());
-    sub::serve(&mut inner, bytes).await
 }

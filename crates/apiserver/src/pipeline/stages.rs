@@ -83,10 +83,11 @@ pub async fn admit(call: &Call, step: Step<'_>, object: Option<&mut Draft>, old:
 }
 
 /// The same for a call whose body has a type of its own: Binding, Eviction, TokenRequest. Gives it back as admission made it.
-pub async fn admit_body<T>(call: &Call, step: Step<'_>, body: T) -> Result<T, StatusError>
+pub async fn admit_body<T>(call: &Call, step: Step<'_>, mut body: T) -> Result<T, StatusError>
 where
     T: Metadata<Ty = ObjectMeta> + Codec + Clone + Send + Sync + 'static,
 {
+    body.metadata_mut().namespace = call.namespace().map(str::to_owned);
     let mut draft = Draft::part(body);
     admit(call, step, Some(&mut draft), None).await?;
     draft.get::<T>().cloned().ok_or_else(|| StatusError::internal("admission changed the type of the request's body"))

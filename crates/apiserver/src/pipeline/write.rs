@@ -20,7 +20,7 @@ pub enum Ownership {
     Update(String),
     /// Written into the object by apply.
     Applied,
-    /// Nobody: the server itself changes metadata (deletion marks).
+    /// Nobody: the server itself makes the change that a binding or eviction entails. Admission has seen that call, and is not asked again.
     Keep,
 }
 

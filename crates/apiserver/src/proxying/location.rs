@@ -78,21 +78,25 @@ pub fn query_of(options: &Value) -> String {
     pairs.join("&")
 }
 
-/// What may be asked of a log (ValidatePodLogOptions in pkg/apis/core/validation).
-pub fn check_log(pod: &str, query: &Query) -> Result<(), StatusError> {
-    let mut errors = FieldErrors::default();
+/// What may be asked of a log (ValidatePodLogOptions in pkg/apis/core/validation). Gives warnings for what upstream refuses and our kubelets take.
+pub fn check_log(pod: &str, query: &Query) -> Result<Vec<String>, StatusError> {
+    let (mut errors, mut is_refused) = (FieldErrors::default(), false);
     let above_zero = "must be greater than 0";
     for (name, least, why) in
         [("tailLines", 0, "must be greater than or equal to 0"), ("limitBytes", 1, above_zero), ("sinceSeconds", 1, above_zero)]
     {
         if let Some(number) = query.number(name)?.filter(|number| *number < least) {
             errors.invalid(&Path::new(name), number, why);
+            is_refused |= number < least - 1;
         }
     }
     if query.text("sinceSeconds").is_some() && query.text("sinceTime").is_some() {
         errors.forbidden(&Path::new("[]"), "at most one of `sinceTime` or `sinceSeconds` may be specified");
     }
-    if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid("", "PodLogOptions", pod, &errors)) }
+    if is_refused {
+        return Err(StatusError::invalid("", "PodLogOptions", pod, &errors));
+    }
+    Ok(errors.0.iter().map(ToString::to_string).collect())
 }
 
 /// The kubelet's path with its query: `/exec/NS/POD/CONTAINER?command=ls&output=1`.

@@ -74,7 +74,7 @@ async fn kubelet_of(call: &Call) -> Result<(dial::Target, String), LocationError
 }
 
 async fn log(call: &Call, request: Request<RequestBody>) -> Result<Response<Body>, StatusError> {
-    location::check_log(call.name(), &call.query)?;
+    call.record.warn(location::check_log(call.name(), &call.query)?);
     let websocket = websocket::Asked::take(&call.headers, &mut request.into_parts().0)?;
     let (target, path) = match kubelet_of(call).await {
         // Upstream answers an empty log for a pod that no node has yet.

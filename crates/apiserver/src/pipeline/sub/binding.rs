@@ -13,21 +13,36 @@ use super::super::update::{Current, check_uid, update_with};
 use super::super::write::{self, Ownership};
 use crate::admission::Operation;
 use crate::transport::body::Body;
+use crate::transport::response::method_not_allowed;
 
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let binding: Binding = body::typed(call, bytes, "v1", "Binding")?;
-    check(call, &binding)?;
-    let (name, dry_run) = (call.name().to_owned(), call.is_dry_run()?);
-    let binding = stages::admit_body(call, Step::new(Operation::Create, &name, dry_run), binding).await?;
-    // Upstream's binding passes by the tracking of fields: a pod's node is nobody's.
-    update_with(call, &mut |call, current| bound(call, current, &binding), Ownership::Keep).await?;
-    super::success(call, 201)
-}
-
-fn check(call: &Call, binding: &Binding) -> Result<(), StatusError> {
     if binding.metadata.name.as_deref().unwrap_or_default() != call.name() {
         return Err(StatusError::bad_request("name in URL does not match name in Binding object"));
     }
+    let binding = admitted(call, call.name(), binding).await?;
+    assign(call, &binding).await
+}
+
+/// POST of a Binding to `bindings`: admission sees that resource, the rest is as with its pod's `binding`.
+pub async fn create_alone(call: &Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
+    let binding: Binding = body::typed(call, bytes, "v1", "Binding")?;
+    let mut inner = call.shallow();
+    inner.resource = call.core.table.now().find("", "v1", "pods").cloned().ok_or_else(method_not_allowed)?;
+    inner.path.resource = "pods".into();
+    inner.path.name = binding.metadata.name.clone();
+    inner.path.subresource = Some("binding".into());
+    let binding = admitted(call, inner.name(), binding).await?;
+    assign(&mut inner, &binding).await
+}
+
+async fn assign(call: &mut Call, binding: &Binding) -> Result<Response<Body>, StatusError> {
+    // Upstream's binding passes by the tracking of fields: a pod's node is nobody's.
+    update_with(call, &mut |call, current| bound(call, current, binding), Ownership::Keep).await?;
+    super::success(call, 201)
+}
+
+async fn admitted(call: &Call, name: &str, binding: Binding) -> Result<Binding, StatusError> {
     let mut errors = api::FieldErrors::default();
     let target = api::Path::new("target");
     if binding.target.kind.as_deref().is_some_and(|k| !k.is_empty() && k != "Node") {
@@ -37,9 +52,9 @@ fn check(call: &Call, binding: &Binding) -> Result<(), StatusError> {
         errors.required(&target.child("name"), "");
     }
     if !errors.is_empty() {
-        return Err(StatusError::invalid("", "Binding", call.name(), &errors));
+        return Err(StatusError::invalid("", "Binding", name, &errors));
     }
-    Ok(())
+    stages::admit_body(call, Step::new(Operation::Create, name, call.is_dry_run()?), binding).await
 }
 
 fn bound(call: &mut Call, current: &Current, binding: &Binding) -> Result<Box<dyn Object>, StatusError> {

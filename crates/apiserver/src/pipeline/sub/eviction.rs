@@ -42,9 +42,9 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     // Who asks for one version of the pod would not get it after a change.
     let asks_for_version = options.preconditions.as_ref().is_some_and(|wanted| wanted.resource_version.is_some());
     if !dry && !asks_for_version {
-        update_status(call, ("", "v1", "pods"), &name, dry, &mut |_, current| targeted(current)).await?;
+        update_status(call, ("", "v1", "pods"), &name, dry, &mut |_, current| targeted(current), Ownership::Keep).await?;
     }
-    delete::delete_one(call, &name, &options, dry).await?;
+    delete::run(call, Step { is_admitted: true, ..Step::new(Operation::Delete, &name, dry) }, &options).await?;
     super::success(call, 201)
 }
 
@@ -88,7 +88,8 @@ async fn spend(call: &Call, pod: &Pod, dry_run: bool) -> Result<(), StatusError>
         return Ok(());
     }
     let (budget, pod) = [budget.metadata.name.clone(), pod.metadata.name.clone()].map(Option::unwrap_or_default).into();
-    update_status(call, ("policy", "v1", "poddisruptionbudgets"), &budget, dry_run, &mut |_, current| spent(current, &pod)).await
+    let ownership = Ownership::Update("kube-apiserver".into());
+    update_status(call, ("policy", "v1", "poddisruptionbudgets"), &budget, dry_run, &mut |_, current| spent(current, &pod), ownership).await
 }
 
 /// Changes a status in the server's own name.
@@ -98,6 +99,7 @@ async fn update_status(
     name: &str,
     dry_run: bool,
     make: &mut Make<'_>,
+    ownership: Ownership,
 ) -> Result<(), StatusError> {
     let Some(resource) = call.core.table.now().find(group, version, plural).cloned() else {
         return Err(StatusError::internal(format!("{plural} are not served")));
@@ -116,7 +118,7 @@ async fn update_status(
         ..Path::default()
     };
     let mut inner = Call { resource, path, query, record: Arc::default(), verb: "update", ..call.shallow() };
-    update_with(&mut inner, make, Ownership::Update("kube-apiserver".into())).await?;
+    update_with(&mut inner, make, ownership).await?;
     Ok(())
 }
 

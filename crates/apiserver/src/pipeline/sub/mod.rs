@@ -1,6 +1,6 @@
 //! Subresources: rows with a rule for what of the object they may change, or small calls of their own.
 
-mod binding;
+pub mod binding;
 mod eviction;
 mod scale;
 mod token;

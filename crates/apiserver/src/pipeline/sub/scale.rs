@@ -29,7 +29,7 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
     let ownership = Ownership::Update(call.field_manager());
     let updated = if call.verb == "patch" {
         let patch = Patch::read(call, bytes)?;
-        let is_apply = matches!(patch, Patch::Apply(_));
+        let is_apply = matches!(patch, Patch::Apply(_)) && call.query.text("fieldManager").is_some();
         let make = &mut move |call: &mut Call, current: &Current| {
             let now = scale_of(current.object.object(), call.resource.row.scale()).encode_value();
             let wanted = match &patch {
@@ -37,7 +37,7 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
                 plain => plain.to(&now, "io.k8s.api.autoscaling.v1.Scale")?,
             };
             let mut object = scaled(call, current, decode(call, wanted)?)?;
-            if let Patch::Apply(config) = &patch {
+            if let (Patch::Apply(config), true) = (&patch, is_apply) {
                 object["metadata"]["managedFields"] = owners_after(call, current, config)?;
             }
             call.resource.row.from_value(&object).map_err(StatusError::internal)
@@ -120,7 +120,10 @@ fn answer(call: &Call, scale: &Scale) -> Result<Response<Body>, StatusError> {
 
 /// The current object with the wanted count.
 fn scaled(call: &Call, current: &Current, mut wanted: Scale) -> Result<Value, StatusError> {
-    check_place(call, &mut wanted.metadata)?;
+    // Upstream refuses it; with our earlier versions one Scale could serve many objects.
+    if let Err(error) = check_place(call, &mut wanted.metadata) {
+        call.record.warn([error.message().to_owned()]);
+    }
     let replicas = wanted.spec.as_ref().and_then(|s| s.replicas).unwrap_or(0);
     if replicas < 0 {
         let mut errors = api::FieldErrors::default();

@@ -8,8 +8,9 @@ use http::Response;
 
 use super::super::call::Call;
 use super::super::stages::{self, Step};
-use super::super::{body, convert, get, write};
+use super::super::{body, convert, get, options, write};
 use crate::admission::Operation;
+use crate::auth::TOKEN_SECONDS;
 use crate::transport::body::Body;
 
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
@@ -21,10 +22,10 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     if let Some(other) = request.metadata.name.as_deref().filter(|other| !other.is_empty() && *other != name) {
         let mut errors = api::FieldErrors::default();
         errors.invalid(&api::Path::new("metadata").child("name"), other, "must match the service account name if specified");
-        return Err(StatusError::invalid("authentication.k8s.io", "TokenRequest", &name, &errors));
+        options::tolerate(call, &errors);
     }
     request.metadata.name = Some(name.clone());
-    request.metadata.namespace = account.metadata.namespace.clone();
+    request.spec.get_or_insert_default().expiration_seconds.get_or_insert(TOKEN_SECONDS);
     let mut request = stages::admit_body(call, Step::new(Operation::Create, &name, call.is_dry_run()?), request).await?;
     call.core.auth.tokens.issue(account, &mut request).await?;
     request.metadata.creation_timestamp = Some(write::now());
