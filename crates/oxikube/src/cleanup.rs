@@ -104,6 +104,7 @@ mod tests {
             std::fs::create_dir_all(point).unwrap();
             ::host::mounts::mount_tmpfs(point, None).unwrap();
         }
+        layout.claim().unwrap();
         let done = unmount(&layout);
         let left = points.each_ref().map(|point| ::host::mounts::is_mount_point(point).unwrap());
         points.iter().for_each(|point| ::host::mounts::unmount(point).unwrap());

@@ -39,6 +39,7 @@ enum End {
 pub async fn run(options: UpOptions) -> Result<()> {
     let (tasks, turns) = (Tasks::new(), Tasks::new());
     let layout = options.layout();
+    layout.claim()?;
     if credentials::has_moved(&options, "apiserver")? {
         let address = options.address()?;
         notes::tell(

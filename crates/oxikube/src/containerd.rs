@@ -61,7 +61,7 @@ fn config_file(layout: &Layout) -> PathBuf {
 
 /// True if pods of an earlier start may be left: its containerd was not taken down.
 pub fn was_left(layout: &Layout) -> bool {
-    config_file(layout).exists()
+    layout.has_cluster() && config_file(layout).exists()
 }
 
 /// Whether such pods, if there are any, are on the network that is wanted now.
@@ -76,10 +76,10 @@ fn conf_dir(network: &NetworkFolders) -> String {
 /// Ends our containerd for good, after its pods.
 pub async fn take_down(layout: &Layout) -> Result<bool> {
     let stopped = stop(layout).await?;
-    match std::fs::remove_file(config_file(layout)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error).context("removing containerd's configuration"),
-        _ => Ok(stopped),
+    if was_left(layout) {
+        std::fs::remove_file(config_file(layout)).context("removing containerd's configuration")?;
     }
+    Ok(stopped)
 }
 
 /// Ends our containerd, if it runs.

@@ -142,15 +142,15 @@ fn read_file<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 
 /// The folders that were named may have files of others, which stay.
 fn delete(layout: &Layout) -> Result<()> {
-    let made = layout.made();
-    if made.iter().any(|path| path.starts_with(&layout.data)) {
+    let (made, has_cluster) = (layout.made(), layout.has_cluster());
+    if has_cluster {
         delete_credentials(layout)?;
     } else if layout.pki().exists() {
         say!("{} stays: no cluster has its state in {}, so it may be another one's.", layout.config.display(), layout.data.display());
     }
     // Both folders may be the same one.
     made.iter().filter(|path| path.symlink_metadata().is_ok()).try_for_each(|path| remove(path))?;
-    for folder in [&layout.run, &layout.data] {
+    for folder in [&layout.run, &layout.data].into_iter().filter(|folder| has_cluster || !folder.starts_with(&layout.data)) {
         // Only an empty one goes like this, and none that is a disk of its own.
         if let Err(error) = std::fs::remove_dir(folder) {
             tracing::debug!(%error, folder = %folder.display(), "it stays");
@@ -174,23 +174,10 @@ fn remove(path: &Path) -> Result<()> {
 fn delete_credentials(layout: &Layout) -> Result<()> {
     remove_folder(&layout.pki())?;
     remove_folder(&layout.manifests())?;
-    const CONFIGS: &[&str] = &[
-        "admin.conf",
-        "super-admin.conf",
-        "controller-manager.conf",
-        "scheduler.conf",
-        "kubelet.conf",
-        "bootstrap-kubelet.conf",
-        "kube-proxy.conf",
-    ];
-    for name in CONFIGS {
-        let path = layout.config.join(name);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(error).with_context(|| format!("removing {}", path.display()));
-            }
-            _ => {}
-        }
+    const CONFIGS: &str =
+        "admin.conf super-admin.conf controller-manager.conf scheduler.conf kubelet.conf bootstrap-kubelet.conf kube-proxy.conf";
+    for path in layout::present(&layout.config, CONFIGS) {
+        std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
     }
     Ok(())
 }
@@ -223,5 +210,33 @@ mod tests {
         delete(&layout).unwrap();
         assert!(ours.iter().all(|name| !at(name).exists()) && !at("run").exists());
         assert!(at("data/photos/a.jpg").exists());
+    }
+
+    #[test]
+    fn usual_names_make_no_cluster() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let theirs = ["lib/etcd/member", "lib/containerd/a", "lib/kubelet/a", "config/pki/ca.key", "config/admin.conf"];
+        theirs.iter().for_each(|name| layout::write(&at(name), b"x").unwrap());
+        for run in ["run", "lib"] {
+            delete(&Layout { data: at("lib"), run: at(run), config: at("config") }).unwrap();
+            assert!(theirs.iter().all(|name| at(name).exists()), "{run}");
+        }
+    }
+
+    #[test]
+    fn a_start_that_failed_early_is_deleted_with_its_drafts() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let layout = Layout { data: at("data"), run: at("run"), config: at("config") };
+        layout.claim().unwrap();
+        let ours = ["data/store/log", "data/.cluster.json.00c0ffee", "config/pki/ca.key", "config/.admin.conf.12345678"];
+        let theirs = ["config/.admin.conf.swp", "config/.other.12345678"];
+        ours.iter().chain(&theirs).for_each(|name| layout::write(&at(name), b"x").unwrap());
+        for _ in 0..2 {
+            delete(&layout).unwrap();
+            assert!(ours.iter().all(|name| !at(name).exists()) && !at("data").exists());
+            assert!(theirs.iter().all(|name| at(name).exists()));
+        }
     }
 }

@@ -186,6 +186,7 @@ async fn first(options: &JoinOptions, server: &str, layout: &Layout) -> Result<M
     let found = find(options, server, layout).await?;
     let node = found.with_network(&options.node);
     let Found { endpoint, ca_pem, credentials, networking, .. } = found;
+    layout.claim()?;
     pki::files::write(&layout.pki().join("ca.crt"), ca_pem.as_bytes(), pki::files::CERTIFICATE_MODE)?;
     credentials.write(&layout.bootstrap_conf())?;
     let member = Member { options: node, endpoint, typed: discovery::url(server)?, networking };

@@ -11,9 +11,23 @@ pub const DATA: &str = "/var/lib/oxikube";
 const KUBELET: &str = "/var/lib/kubelet";
 
 /// All that a cluster makes in the folder of its state, and in that of its sockets. Both may have files of others, too.
-const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containerd.toml containerd.log kubectl servers entering notes guest.json \
-    oxikube.log member.json cluster.json";
+const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containerd.toml containerd.log kubectl servers notes guest.json";
 const IN_RUN: &str = "containerd runc containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid";
+/// Further files in the folder of the state. Only these say that it is a cluster's: other programs use the other names, too.
+const MARKS: &str = "entering oxikube.log member.json cluster.json";
+
+/// Those of `names` that are in `folder`, after the drafts that broken-off writes have left of them.
+pub fn present(folder: &Path, names: &str) -> Vec<PathBuf> {
+    let is_draft = |file: &str| {
+        let parts = file.strip_prefix('.').and_then(|rest| rest.rsplit_once('.'));
+        parts.is_some_and(|(name, tag)| {
+            tag.len() == 8 && tag.bytes().all(|digit| digit.is_ascii_hexdigit()) && names.split(' ').any(|known| known == name)
+        })
+    };
+    let drafts = std::fs::read_dir(folder).into_iter().flatten().flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_draft));
+    let whole = names.split(' ').map(|name| folder.join(name)).filter(|path| path.symlink_metadata().is_ok());
+    drafts.map(|entry| entry.path()).chain(whole).collect()
+}
 
 /// Writes what the next start reads: after a loss of power the file is whole, as it was or as it is to be.
 pub fn write(path: &Path, content: &[u8]) -> pki::Result<()> {
@@ -37,8 +51,24 @@ pub struct Layout {
 impl Layout {
     /// The files and folders below `run` and `data` that are the cluster's, of those that are there. What says that there is a cluster is last.
     pub fn made(&self) -> Vec<PathBuf> {
-        let all = IN_RUN.split(' ').map(|name| self.run.join(name)).chain(IN_DATA.split(' ').map(|name| self.data.join(name)));
-        all.filter(|path| path.symlink_metadata().is_ok()).collect()
+        let mut made = present(&self.run, IN_RUN);
+        if self.has_cluster() {
+            made.extend(present(&self.data, IN_DATA));
+            made.extend(present(&self.data, MARKS));
+        } else {
+            made.retain(|path| !path.starts_with(&self.data));
+        }
+        made
+    }
+
+    /// Whether a cluster or a node was started here, however far it came.
+    pub fn has_cluster(&self) -> bool {
+        MARKS.split(' ').any(|name| self.data.join(name).is_file())
+    }
+
+    /// Before a start makes anything, so that `down` knows what it leaves if it fails. In the foreground nothing else makes the log.
+    pub fn claim(&self) -> pki::Result<()> {
+        if self.has_cluster() { Ok(()) } else { pki::files::write(&self.log_file(), b"", 0o600) }
     }
 
     pub fn containerd_socket(&self) -> PathBuf {

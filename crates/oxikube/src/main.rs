@@ -41,6 +41,7 @@ mod shortcut;
 mod signals;
 mod status;
 mod token;
+mod typed;
 mod unit;
 mod up;
 mod versions;

@@ -14,6 +14,7 @@ use crate::per_family::PerFamily;
 use crate::runtime::NetworkFolders;
 use crate::several::Joined;
 use crate::several::database::Ports;
+use crate::typed::Typed;
 
 /// Where a cluster lives; all commands share these.
 #[derive(clap::Args, Clone, Debug, Serialize, Deserialize)]
@@ -38,6 +39,9 @@ impl Place {
 /// What every node is told, whether it has the control plane or not.
 #[derive(clap::Args, Clone, Debug, Serialize, Deserialize)]
 pub struct NodeOptions {
+    #[command(flatten)]
+    #[serde(skip)]
+    pub typed: Typed,
     #[command(flatten)]
     pub place: Place,
     /// Stay in the foreground, for a service manager
@@ -86,26 +90,22 @@ const KUBELET_PORT: u16 = 10250;
 const WAIT_S: u64 = 120;
 const VERBOSITY: u8 = 1;
 
-/// A flag that has its usual value was not typed.
-fn pick<T: PartialEq>(old: T, new: T, usual: T) -> T {
-    if new == usual { old } else { new }
-}
-
 impl NodeOptions {
     /// With what is told anew; what is not stays as it was.
     pub fn updated(&self, told: &Self) -> Self {
         Self {
+            typed: told.typed.clone(),
             place: told.place.clone(),
             foreground: told.foreground,
             service: told.service || self.service,
-            kubelet_port: pick(self.kubelet_port, told.kubelet_port, KUBELET_PORT),
+            kubelet_port: told.typed.pick("kubelet_port", self.kubelet_port, told.kubelet_port),
             node_ip: told.node_ip.clone().or_else(|| self.node_ip.clone()),
             node_name: told.node_name.clone().or_else(|| self.node_name.clone()),
             container_runtime_endpoint: told.container_runtime_endpoint.clone().or_else(|| self.container_runtime_endpoint.clone()),
             network: told.network.or(self.network),
             proxy_mode: told.proxy_mode.clone().or_else(|| self.proxy_mode.clone()),
-            wait: pick(self.wait, told.wait, WAIT_S),
-            verbosity: pick(self.verbosity, told.verbosity, VERBOSITY),
+            wait: told.typed.pick("wait", self.wait, told.wait),
+            verbosity: told.typed.pick("verbosity", self.verbosity, told.verbosity),
         }
     }
 
@@ -193,10 +193,10 @@ impl Default for UpOptions {
 impl UpOptions {
     /// What the stored objects depend on stays as it was, unless it is told anew.
     pub fn keep_identity(&mut self, known: &Self) {
-        let usual = Self::default();
-        self.service_cidr = pick(&known.service_cidr, &self.service_cidr, &usual.service_cidr).clone();
-        self.pod_network_cidr = pick(&known.pod_network_cidr, &self.pod_network_cidr, &usual.pod_network_cidr).clone();
-        self.service_dns_domain = pick(&known.service_dns_domain, &self.service_dns_domain, &usual.service_dns_domain).clone();
+        let typed = &self.node.typed;
+        self.service_cidr = typed.pick("service_cidr", &known.service_cidr, &self.service_cidr).clone();
+        self.pod_network_cidr = typed.pick("pod_network_cidr", &known.pod_network_cidr, &self.pod_network_cidr).clone();
+        self.service_dns_domain = typed.pick("service_dns_domain", &known.service_dns_domain, &self.service_dns_domain).clone();
         self.node.node_name = self.node.node_name.take().or_else(|| known.node.node_name.clone());
     }
 
@@ -286,6 +286,8 @@ mod tests {
         assert_eq!((again.node_name.as_deref(), again.kubelet_port, again.wait), (Some("a"), 1, 6));
         assert!(again.leaves_network() && !first.updated(&parse("join --network oxikube")).leaves_network());
         assert_eq!(again.node_ip.map(|ips| ips.to_string()).as_deref(), Some("192.0.2.1"));
+        let usual = parse("join --kubelet-port 1 --wait 5 -v 4").updated(&parse("join --kubelet-port 10250 --wait 120 -v 1"));
+        assert_eq!((usual.kubelet_port, usual.wait, usual.verbosity), (10250, 120, 1));
     }
 
     #[test]
@@ -297,5 +299,9 @@ mod tests {
         again.keep_identity(&known);
         assert_eq!(again.networking(), Networking { dns_domain: "b.test".into(), ..known.networking() });
         assert_eq!((again.node.name().as_str(), again.node.node_ip), ("a", None));
+        let mut usual = up("--service-cidr 10.96.0.0/12 --pod-network-cidr 10.244.0.0/16 --service-dns-domain cluster.local");
+        usual.keep_identity(&known);
+        assert_eq!(usual.networking(), UpOptions::default().networking());
+        assert!(!serde_json::to_string(&usual).unwrap().contains("typed"));
     }
 }

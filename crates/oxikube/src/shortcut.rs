@@ -25,7 +25,9 @@ pub fn offer(layout: &Layout) -> Option<String> {
 
 /// Takes back what `offer` made.
 pub fn withdraw(layout: &Layout) -> io::Result<()> {
-    remove(Path::new(FOLDER), &layout.data)
+    let folder = Path::new(FOLDER);
+    // In another folder than a cluster's, a file of that name is somebody else's.
+    if layout.has_cluster() || is_own(&folder.join(NAME), &layout.data) { remove(folder, &layout.data) } else { Ok(()) }
 }
 
 fn places(folder: &Path, data: &Path) -> (PathBuf, PathBuf) {
