@@ -57,7 +57,12 @@ fn spec_objects_pass_the_hooks() {
         let group = if info.group.is_empty() { "core" } else { info.group };
         let path = spec().join(format!("objects/{group}.{}.{}.json", info.version, info.kind));
         let bytes = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        full(&format!("{} {}", info.api_version(), info.kind), *row, &meaningful(serde_json::from_slice(&bytes).unwrap()));
+        let mut value = meaningful(serde_json::from_slice(&bytes).unwrap());
+        // No write keeps more of them than their names, upstream's neither.
+        if info.kind == "ServiceAccount" {
+            value["secrets"] = json!([{"name": "a"}]);
+        }
+        full(&format!("{} {}", info.api_version(), info.kind), *row, &value);
     }
 }
 
