@@ -200,6 +200,13 @@ impl UpOptions {
         self.node.node_name = self.node.node_name.take().or_else(|| known.node.node_name.clone());
     }
 
+    /// Whether a flag was typed that says something else than `kept`, with which the cluster starts.
+    pub fn is_overruled_by(&self, kept: &Self) -> Result<bool> {
+        let (told, kept, usual) = (serde_json::to_value(self)?, serde_json::to_value(kept)?, serde_json::to_value(Self::default())?);
+        let is_typed = |field: &str| self.node.typed.pick(field, told[field] != usual[field], true);
+        Ok(told.as_object().into_iter().flatten().any(|(field, value)| *value != kept[field] && is_typed(field)))
+    }
+
     /// The URL of the API server on this machine.
     pub fn own_url(&self, address: IpAddr) -> String {
         format!("https://{}", SocketAddr::new(address, self.apiserver_bind_port))
@@ -303,5 +310,7 @@ mod tests {
         usual.keep_identity(&known);
         assert_eq!(usual.networking(), UpOptions::default().networking());
         assert!(!serde_json::to_string(&usual).unwrap().contains("typed"));
+        let lines = ["--again", "--service-dns-domain a.test", "--service-dns-domain cluster.local", "--ingress"];
+        assert_eq!(lines.map(|line| up(line).is_overruled_by(&known).unwrap()), [false, false, true, true]);
     }
 }

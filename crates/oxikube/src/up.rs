@@ -27,7 +27,11 @@ pub async fn run(mut options: UpOptions) -> Result<()> {
         Some(down::State::Member(member)) => Some(member.endpoint),
         Some(down::State::Cluster(up)) if up.joined.is_none() => {
             if again {
-                options = UpOptions { node: up.node.updated(&options.node), again, ..*up };
+                let kept = UpOptions { node: up.node.updated(&options.node), again, ..*up };
+                if options.is_overruled_by(&kept)? {
+                    say!("The control plane keeps the flags of its last start. For other ones: oxikube down, then oxikube up with them.");
+                }
+                options = kept;
             } else {
                 options.keep_identity(&up);
                 if database::is_shared(&up) {
