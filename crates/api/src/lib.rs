@@ -2,6 +2,8 @@
 //! service-account tokens, feature gates, taints of devices, field errors, Status.
 //! Must not do I/O nor know a clock.
 
+#![forbid(unsafe_code)]
+
 pub mod devices;
 pub mod features;
 pub mod field;

@@ -1,6 +1,8 @@
 //! kube-apiserver: the one pipeline over the table of kinds, the watch cache, discovery, proxying. Must not hold rules of single kinds: these
 //! are hooks of the table's rows.
 
+#![forbid(unsafe_code)]
+
 pub mod admission;
 mod aggregation;
 mod audit;

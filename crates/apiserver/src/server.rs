@@ -142,7 +142,7 @@ impl ApiServer {
         let aggregation = Arc::new(Aggregation::new(&options, callouts.clone()).map_err(StartError::Flags)?);
         let metrics = Metrics::new();
         let fairness = Fairness::new(&options, &mut metrics.registry.write()).map_err(StartError::Flags)?;
-        let audits = audit::Meters::new(&mut metrics.registry.write());
+        let audits = audit::AuditMetrics::new(&mut metrics.registry.write());
         {
             let mut registry = metrics.registry.write();
             admission.meters.register(&mut registry);

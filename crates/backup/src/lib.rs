@@ -1,6 +1,8 @@
 //! Cluster backups: one archive with an etcd snapshot, files and optionally volumes, kept in a directory or an S3 bucket. Does not know a node's
 //! configuration or layout. Everything here blocks, and streams with bounded memory.
 
+#![forbid(unsafe_code)]
+
 pub mod catalog;
 pub mod datastore;
 mod encryption;

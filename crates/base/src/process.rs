@@ -1,7 +1,8 @@
 //! What the kernel counts of this process, under the names of Prometheus' client libraries. Reads /proc only; what cannot be read is left out.
 
-use std::fmt::Write;
 use std::fs;
+
+use crate::scrape::{Family, Kind};
 
 /// What the kernel counts processor time in, on every architecture that Linux still has.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -33,18 +34,11 @@ pub fn measures() -> Vec<Measure> {
     all.into_iter().filter_map(measure).collect()
 }
 
-/// Memory in use that no file stands behind.
-pub fn own_bytes() -> Option<u64> {
-    field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:").map(|kib| kib * 1024)
-}
-
 /// As a part of a page of metrics.
 pub fn text() -> String {
     let mut text = String::new();
     for Measure { name, help, is_counter, value } in measures() {
-        let kind = if is_counter { "counter" } else { "gauge" };
-        // Writing to a String cannot fail.
-        _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+        text += &Family::single(name, if is_counter { Kind::COUNTER } else { Kind::GAUGE }, help, &[], value);
     }
     text
 }
@@ -77,7 +71,6 @@ mod tests {
     fn this_process() {
         assert_eq!(parse_stat("1 (a) b) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20"), Some((11, 12, 19)));
         assert_eq!(parse_stat("1 (a"), None);
-        assert!(own_bytes().is_some_and(|bytes| bytes > 0));
         let text = text();
         for name in ["process_cpu_seconds_total", "process_start_time_seconds", "process_resident_memory_bytes", "process_open_fds"] {
             assert!(text.lines().any(|line| line.starts_with(&format!("{name} "))), "{name}: {text}");

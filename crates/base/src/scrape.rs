@@ -1,6 +1,10 @@
 //! Pages of metrics in the one format that upstream's components serve and every scraper reads.
 
+mod family;
+
 use std::fmt::Write;
+
+pub use family::{Family, Kind, Labels, labels};
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 

@@ -1,7 +1,8 @@
 //! A histogram of durations, written as Prometheus reads it.
 
-use std::fmt::Write;
 use std::time::Duration;
+
+use crate::scrape::Family;
 
 #[derive(Clone, Debug)]
 pub struct Times {
@@ -31,17 +32,13 @@ impl Times {
         self.count
     }
 
-    /// The samples of `family` with these labels (`a="b",c="d"`).
-    pub fn write(&self, family: &str, labels: &str, out: &mut String) {
-        let (first, all) = if labels.is_empty() { (String::new(), String::new()) } else { (format!("{labels},"), format!("{{{labels}}}")) };
-        let mut sum = 0;
-        // Writing to a String cannot fail.
-        for (end, count) in self.ends.iter().zip(&self.buckets) {
-            sum += count;
-            _ = writeln!(out, "{family}_bucket{{{first}le=\"{end}\"}} {sum}");
-        }
-        _ = writeln!(out, "{family}_bucket{{{first}le=\"+Inf\"}} {}", self.count);
-        _ = write!(out, "{family}_sum{all} {}\n{family}_count{all} {}\n", self.sum, self.count);
+    pub fn add_to(&self, family: &mut Family, labels: &[(String, String)]) {
+        let cumulative = self.buckets.iter().scan(0, |total, count| {
+            *total += count;
+            Some(*total)
+        });
+        let buckets: Vec<_> = self.ends.iter().copied().zip(cumulative).collect();
+        family.add_histogram(labels, &buckets, self.count, self.sum);
     }
 }
 
@@ -54,7 +51,12 @@ mod tests {
         let mut times = Times::new(&[0.5, 2.0]);
         [500, 1000, 3000].into_iter().for_each(|took| times.add(Duration::from_millis(took)));
         let mut text = String::new();
-        times.write("a", "", &mut text);
-        assert_eq!(text, "a_bucket{le=\"0.5\"} 1\na_bucket{le=\"2\"} 2\na_bucket{le=\"+Inf\"} 3\na_sum 4.5\na_count 3\n");
+        let mut family = Family::new("a", crate::scrape::Kind::HISTOGRAM, "");
+        times.add_to(&mut family, &[]);
+        family.write(&mut text);
+        assert_eq!(
+            text,
+            "# TYPE a histogram\na_bucket{le=\"0.5\"} 1\na_bucket{le=\"2\"} 2\na_bucket{le=\"+Inf\"} 3\na_sum 4.5\na_count 3\n"
+        );
     }
 }

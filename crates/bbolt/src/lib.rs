@@ -7,6 +7,8 @@
 //! Crates that port bbolt (bbolt-rs, nut) map the file into memory and panic on pages that contradict each other, and hold a transaction's pages until
 //! its end. So they are of no use for files that strangers hand in, nor for files larger than memory.
 
+#![forbid(unsafe_code)]
+
 mod check;
 mod page;
 mod reader;

@@ -1,6 +1,8 @@
 //! The Common Expression Language as Kubernetes v1.36 speaks it: parsed, checked, and run over borrowed JSON within a budget. Must not know kinds,
 //! requests or schemas: who embeds it declares variables with their types and gives their values.
 
+#![forbid(unsafe_code)]
+
 mod ast;
 mod check;
 mod cost;

@@ -1,6 +1,8 @@
 //! A Kubernetes client: connections over HTTPS or in process, informers, work queues, events, leader election.
 //! Must not know a server's internals nor decide anything about objects.
 
+#![forbid(unsafe_code)]
+
 pub mod api;
 pub mod connect;
 mod decoded;

@@ -1,10 +1,10 @@
 //! What became of this process's requests to API servers, under client-go's names (component-base/metrics/prometheus/restclient).
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::scrape::{Family, Kind, labels};
 use base::times::Times;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
@@ -35,18 +35,18 @@ impl Seen {
     }
 
     fn text(&self) -> String {
-        let family = "rest_client_requests_total";
-        let mut text = format!("# HELP {family} Requests to API servers\n# TYPE {family} counter\n");
-        // Writing to a String cannot fail.
+        let mut requests = Family::new("rest_client_requests_total", Kind::COUNTER, "Requests to API servers");
         for ((host, method, status), count) in &self.answers {
             let code = status.map_or_else(|| "<error>".to_owned(), |status| status.to_string());
-            _ = writeln!(text, "{family}{{code=\"{code}\",host=\"{host}\",method=\"{method}\"}} {count}");
+            requests.add(&labels(&[("code", &code), ("host", host), ("method", method)]), *count as f64);
         }
-        let family = "rest_client_request_duration_seconds";
-        _ = write!(text, "# HELP {family} Time until an API server answered\n# TYPE {family} histogram\n");
+        let mut latency = Family::new("rest_client_request_duration_seconds", Kind::HISTOGRAM, "Latency of requests to API servers");
         for ((host, verb), times) in &self.times {
-            times.write(family, &format!("host=\"{host}\",verb=\"{verb}\""), &mut text);
+            times.add_to(&mut latency, &labels(&[("host", host), ("verb", verb)]));
         }
+        let mut text = String::new();
+        requests.write(&mut text);
+        latency.write(&mut text);
         text
     }
 }

@@ -2,6 +2,7 @@
 
 mod correlate;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,14 +11,19 @@ use api::meta::v1::{MicroTime, ObjectMeta, Time};
 use base::Tasks;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Client, Error};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::correlate::{Correlator, Occurrence, Outcome};
 use crate::api::Api;
 
-/// Events that may wait to be written; more are dropped.
-const QUEUE: usize = 1000;
+/// Events that may wait to be written; more are dropped. Memory is allocated only as the queue fills.
+const QUEUE: usize = 40_000;
+/// The part of the queue that Normal events cannot use, so that a large rollout does not crowd out Warnings.
+const RESERVED_FOR_WARNINGS: usize = QUEUE / 2;
+/// Concurrent writes share one WAL sync. A single writer cannot keep up with controllers that create pods in parallel.
+const BATCH: usize = 64;
 const TRIES: u32 = 12;
 const RETRY: std::time::Duration = std::time::Duration::from_secs(10);
 /// Upstream's limit of a note (pkg/apis/core/validation/events.go).
@@ -71,7 +77,8 @@ impl Recorder {
     }
 
     fn record(&self, regarding: &ObjectReference, event_type: EventType, reason: &str, action: &str, mut note: String) {
-        let Ok(place) = self.sender.try_reserve() else {
+        let has_room = event_type == EventType::Warning || self.sender.capacity() > RESERVED_FOR_WARNINGS;
+        let Some(permit) = self.sender.try_reserve().ok().filter(|_| has_room) else {
             if self.sender.is_closed() {
                 // The process is ending.
                 return;
@@ -85,7 +92,7 @@ impl Recorder {
         };
         note.truncate(note.floor_char_boundary(MAX_NOTE));
         let (reason, action) = (reason.to_owned(), action.to_owned());
-        place.send(Occurrence { regarding: regarding.clone(), event_type, reason, action, note, at: base::clock::now() });
+        permit.send(Occurrence { regarding: regarding.clone(), event_type, reason, action, note, at: base::clock::now() });
     }
 }
 
@@ -97,12 +104,23 @@ struct Writer {
 
 impl Writer {
     async fn run(self, mut receiver: mpsc::Receiver<Occurrence>) {
-        let mut correlator = Correlator::default();
-        while let Some(occurrence) = receiver.recv().await {
+        let (correlator, mut batch) = (Mutex::default(), Vec::new());
+        while receiver.recv_many(&mut batch, BATCH).await > 0 {
+            let mut by_object = BTreeMap::<_, Vec<_>>::new();
+            for occurrence in batch.drain(..) {
+                by_object.entry((occurrence.regarding.namespace.clone(), occurrence.regarding.name.clone())).or_default().push(occurrence);
+            }
+            futures::future::join_all(by_object.into_values().map(|occurrences| self.write_in_order(occurrences, &correlator))).await;
+        }
+    }
+
+    /// A repeated event patches the one before it, so the events of one object cannot be written concurrently.
+    async fn write_in_order(&self, occurrences: Vec<Occurrence>, correlator: &Mutex<Correlator>) {
+        for occurrence in occurrences {
             tracing::debug!(object = ?occurrence.regarding.name, reason = occurrence.reason, note = occurrence.note, "event");
-            let Some(outcome) = correlator.correlate(occurrence, base::clock::monotonic()) else { continue };
+            let Some(outcome) = correlator.lock().correlate(occurrence, base::clock::monotonic()) else { continue };
             if let Some(name) = self.write_with_retries(&outcome).await {
-                correlator.written(&outcome, name);
+                correlator.lock().written(&outcome, name);
             }
         }
     }
@@ -190,5 +208,27 @@ mod tests {
         assert!(requests[0].starts_with("POST /api/v1/namespaces/ns/events"), "{requests:?}");
         assert!(requests[0].contains("\"source\":{\"component\":\"deployment-controller\"}"), "{requests:?}");
         assert!(requests[1].starts_with("PATCH /api/v1/namespaces/ns/events/web.") && requests[1].contains("\"count\":2"), "{requests:?}");
+    }
+
+    #[test]
+    fn warnings_survive_a_flood_of_normal_events() {
+        let (recorder, mut queue) = Recorder::sink();
+        for event_type in std::iter::repeat_n(EventType::Normal, 2 * QUEUE).chain([EventType::Warning; 100]) {
+            recorder.event(&ObjectReference::default(), event_type, "Reason", "", "");
+        }
+        let warnings = std::iter::from_fn(|| queue.try_recv().ok()).filter(|event| event.event_type == EventType::Warning);
+        assert_eq!(warnings.count(), 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn events_of_different_objects_are_written_concurrently() {
+        let unresponsive = Script::new([]);
+        let recorder = Recorder::new(unresponsive.client(), "default-scheduler", "");
+        for name in ["a", "b", "a", "c"] {
+            let pod = ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
+            recorder.event(&pod, EventType::Normal, "Scheduled", "", "");
+        }
+        tokio::time::sleep(RETRY).await;
+        assert_eq!(unresponsive.requests().len(), 3);
     }
 }

@@ -1,5 +1,7 @@
 //! Finds where an object or a list ends by its brackets and quotes alone, 64 bytes at a time. Must not be asked whether a text is JSON.
 
+#![allow(unsafe_code, reason = "SIMD intrinsics")]
+
 const BLOCK: usize = 64;
 
 /// A bit for each byte of a block.

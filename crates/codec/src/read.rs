@@ -65,7 +65,7 @@ fn read<'de, T: Deserialize<'de>, D: Deserializer<'de>>(own: &mut T, given: D) -
 }
 
 /// Where a value goes that may be null.
-trait Place {
+trait Destination {
     fn slot(&mut self) -> Slot<'_>;
 
     fn null(&mut self) {}
@@ -78,7 +78,7 @@ trait Place {
 /// Reads a value into its place, unless it is null.
 struct Nullable<P>(P);
 
-impl<'de, P: Place> DeserializeSeed<'de> for Nullable<P> {
+impl<'de, P: Destination> DeserializeSeed<'de> for Nullable<P> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, given: D) -> Result<(), D::Error> {
@@ -86,7 +86,7 @@ impl<'de, P: Place> DeserializeSeed<'de> for Nullable<P> {
     }
 }
 
-impl<'de, P: Place> Visitor<'de> for Nullable<P> {
+impl<'de, P: Destination> Visitor<'de> for Nullable<P> {
     type Value = ();
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -110,7 +110,7 @@ impl<'de, P: Place> Visitor<'de> for Nullable<P> {
 
 struct Field<'f>(&'f mut dyn Fields, usize, Skipped);
 
-impl Place for Field<'_> {
+impl Destination for Field<'_> {
     fn slot(&mut self) -> Slot<'_> {
         self.0.field_mut(self.1).map_or(Slot::None, |field| field.slot())
     }
@@ -122,7 +122,7 @@ impl Place for Field<'_> {
 
 struct Item<'l>(&'l mut dyn List);
 
-impl Place for Item<'_> {
+impl Destination for Item<'_> {
     fn slot(&mut self) -> Slot<'_> {
         self.0.push()
     }
@@ -134,7 +134,7 @@ impl Place for Item<'_> {
 
 struct Entry<'m>(&'m mut dyn Map, String);
 
-impl Place for Entry<'_> {
+impl Destination for Entry<'_> {
     fn slot(&mut self) -> Slot<'_> {
         self.0.insert(std::mem::take(&mut self.1))
     }

@@ -3,6 +3,8 @@
 //! A listener accepts through a [`Pool`], serves each socket inside [`Connection::run`], and reports requests and authentication
 //! to the [`Connection`]. Must not know who is authorized to do what.
 
+#![forbid(unsafe_code)]
+
 mod budget;
 mod connection;
 mod io;

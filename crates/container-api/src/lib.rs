@@ -1,5 +1,7 @@
 //! gRPC bindings for container runtimes: the Container Runtime Interface (CRI) and containerd's image store.
 
+#![forbid(unsafe_code)]
+
 #[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]
 mod generated {
     tonic::include_proto!("modules");

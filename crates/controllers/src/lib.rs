@@ -1,6 +1,8 @@
 //! kube-controller-manager: the loops that make what is there become what was asked for. Each controller is a folder with a pure plan and a thin
 //! reconcile; see `frame`. Must talk to the cluster only through the API.
 
+#![forbid(unsafe_code)]
+
 mod attachdetach;
 mod bootstrap;
 mod certificates;
@@ -18,6 +20,7 @@ mod endpoints;
 mod endpointslice;
 mod endpointslicemirroring;
 mod ephemeral;
+mod expectations;
 mod frame;
 mod garbagecollector;
 mod horizontalpodautoscaling;
@@ -44,7 +47,6 @@ mod storageversions;
 mod tainteviction;
 mod ttl;
 mod ttlafterfinished;
-mod written;
 
 pub use certificates::SERVING_APPROVER;
 pub use connect::connect;

@@ -1,6 +1,8 @@
 //! The web dashboard: serves the bundled front end (`web/`) and relays its API requests with the user's own credentials.
 //! Must not hold permissions of its own.
 
+#![forbid(unsafe_code)]
+
 mod assets;
 mod diagnosis;
 mod error;

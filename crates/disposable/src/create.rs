@@ -1,5 +1,7 @@
 //! Starts a supervisor and waits for its cluster. Until it is detached, the supervisor deletes the cluster when this process exits, however it does.
 
+#![allow(unsafe_code, reason = "pre_exec")]
+
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,7 @@
 //! `oxikube cluster run`: a cluster that lives as long as one command.
 
+#![allow(unsafe_code, reason = "pre_exec")]
+
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt;

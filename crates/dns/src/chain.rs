@@ -8,7 +8,7 @@ use crate::answer::{self, Outcome, Zone, answer};
 use crate::cache::Cache;
 use crate::corefile::{Hosts, Kubernetes, Names, Rewrite, Server, Settings, is_below};
 use crate::forward::{self, Forwarder};
-use crate::metrics::{Meters, Metrics};
+use crate::metrics::{Metrics, ServerMetrics};
 use crate::records::Records;
 use crate::wire::{self, Data, Query, Rcode, Record, Reply, kind};
 
@@ -26,7 +26,7 @@ pub struct Block {
     hosts: Option<Table>,
     forwarders: Vec<Forwarder>,
     pub cache: Cache,
-    pub meters: Meters,
+    pub meters: ServerMetrics,
 }
 
 struct Cluster {

@@ -5,6 +5,8 @@
 //! other servers, `cache` keeps their answers, `corefile` says which of them do what, `chain` leads a question through them, `reload` takes a
 //! changed Corefile, `sending` sends answers, `server` is sockets and loops. Must never write to the API, but for events.
 
+#![forbid(unsafe_code)]
+
 pub mod answer;
 pub mod cache;
 pub mod chain;

@@ -101,7 +101,7 @@ pub struct Metrics {
 }
 
 /// What is counted for each question of a server block: found once, since finding costs more than counting.
-pub struct Meters {
+pub struct ServerMetrics {
     seconds: Histogram,
     /// Sizes of questions and answers, over UDP and TCP.
     udp: [Histogram; 2],
@@ -112,7 +112,7 @@ pub struct Meters {
     pub cache_misses: Counter,
 }
 
-impl Meters {
+impl ServerMetrics {
     /// Takes in what a question took, and gives back the seconds. `sizes`: of the question and the answer.
     pub fn observe(&self, proto: &str, started: Instant, sizes: [usize; 2]) -> f64 {
         let seconds = started.elapsed().as_secs_f64();
@@ -169,14 +169,14 @@ impl Metrics {
         metrics
     }
 
-    pub fn meters(&self, zone: &Arc<str>) -> Meters {
+    pub fn meters(&self, zone: &Arc<str>) -> ServerMetrics {
         let (server, view, zones) = (SERVER, "", zone.clone());
         let sizes = |proto| {
             let labels = OfProtocol { server, zone: zone.clone(), view, proto };
             [self.request_bytes.get_or_create_owned(&labels), self.response_bytes.get_or_create_owned(&labels)]
         };
         let of_cache = OfCache { server, zones, view };
-        Meters {
+        ServerMetrics {
             seconds: self.seconds.get_or_create_owned(&OfZone { server, zone: zone.clone(), view }),
             udp: sizes("udp"),
             tcp: sizes("tcp"),

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::Order;
 use hashbrown::HashTable;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -119,7 +118,7 @@ impl Records {
             hashes.extend(hostname.map(|host| self.hasher.hash_one((namespace.as_str(), name.as_str(), host))));
         }
         // Many endpoints may have one name.
-        hashes.order_by(Ord::cmp);
+        hashes.sort_by(Ord::cmp);
         hashes.dedup();
         hashes
     }
@@ -147,7 +146,7 @@ impl Records {
                 }
             }
         }
-        names.order();
+        names.sort();
         names.dedup();
         names
     }

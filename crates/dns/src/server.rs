@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base::{Lanes, Tasks};
+use base::{CoreRuntimes, Tasks};
 use client::{Client, Informer, Informers};
 use connections::{Connection, Pool};
 use k8s_openapi::api::core::v1::{Namespace, Service};
@@ -167,7 +167,7 @@ impl Dns {
         reload::start(&self.shared, &self.client, &self.options, &tasks).await;
         // Questions that come before the index is complete wait in the socket: NXDOMAIN would be a lie that clients keep.
         tokio::join!(services.synced(), slices.synced(), namespaces.synced());
-        let lanes = match Lanes::new("dns-lane", &tasks) {
+        let lanes = match CoreRuntimes::new("dns-lane", &tasks) {
             Ok(lanes) => lanes,
             Err(error) => return tracing::error!(%error, "cluster DNS has no threads"),
         };
@@ -195,7 +195,7 @@ async fn open(address: SocketAddr) -> Result<Socket, Error> {
     let bind = |source| Error::Bind { what: "DNS", address, source };
     let tcp = TcpListener::bind(address).await.map_err(bind)?;
     // With port 0 both protocols still share a number.
-    let udp = base::address::datagrams(tcp.local_addr().map_err(bind)?, base::lanes::count()).map_err(bind)?;
+    let udp = base::address::datagrams(tcp.local_addr().map_err(bind)?, base::runtimes::count()).map_err(bind)?;
     Ok(Socket { udp, tcp })
 }
 

@@ -1,6 +1,8 @@
 //! etcd's v3 gRPC protocol, both ends: `server` puts it over the embedded store, `EtcdKv` is a store somewhere else. Must decide nothing about keys or
 //! revisions: that is the store's.
 
+#![forbid(unsafe_code)]
+
 mod bootstrap;
 mod client;
 mod convert;

@@ -1,6 +1,5 @@
 //! `completion`: scripts that let shells complete commands and flags, made from the command tree. The shell's own files stay untouched.
 
-use base::Order;
 use clap::Command;
 
 use crate::flags::{command, group};
@@ -28,7 +27,7 @@ fn collect(command: &Command, path: &str, global: &[String], found: &mut Vec<(St
     let mut words: Vec<String> = members.iter().map(|member| member.get_name().to_owned()).collect();
     words.extend(flags(command));
     words.extend(global.iter().cloned());
-    words.order();
+    words.sort();
     words.dedup();
     found.push((path.to_owned(), words));
     for member in members {

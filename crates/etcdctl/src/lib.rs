@@ -1,5 +1,7 @@
 //! etcdctl and etcdutl: etcd's command line tools, with the commands, outputs and exit codes of upstream's 3.5. Decides nothing about keys: servers do.
 
+#![forbid(unsafe_code)]
+
 mod auth;
 mod check;
 mod completion;

@@ -1,6 +1,5 @@
 //! Help and complaints about flags, laid out as upstream's (cobra with pkg/cobrautl): NAME, USAGE, DESCRIPTION, COMMANDS, OPTIONS. Reads the command tree only.
 
-use base::Order;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command};
 
@@ -51,7 +50,7 @@ pub fn text(root: &Command, path: &[&str]) -> String {
         out.push_str(&format!("API VERSION:\n\t{API_VERSION}\n\n\nCOMMANDS:\n"));
         let mut rows = Vec::new();
         list("", command, top, &mut rows);
-        rows.order();
+        rows.sort();
         out.push_str(&columns(&rows, "\t"));
         out.push('\n');
     }
@@ -115,7 +114,7 @@ fn options(args: &[&Arg], command: &str) -> Vec<(String, String)> {
     if !command.is_empty() {
         rows.push(("help".into(), "  -h, --help[=false]".into(), format!("help for {command}")));
     }
-    rows.order();
+    rows.sort();
     rows.into_iter().map(|(_, flag, help)| (flag, help)).collect()
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use crate::keeper::Outcome;
+use crate::reconciler::Outcome;
 use crate::ruleset::Family;
 use crate::{Error, Net, Result};
 

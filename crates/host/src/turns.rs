@@ -1,5 +1,7 @@
 //! How the kernel lets this process take turns with others.
 
+#![allow(unsafe_code, reason = "sched_setscheduler has no safe wrapper")]
+
 /// From now on this thread, and those that it starts, get their share of the processors, but do not push another one aside each time they wake up
 /// (SCHED_BATCH in sched(7)). Best effort: where a sandbox refuses it, all works as before.
 pub fn never_interrupt() {

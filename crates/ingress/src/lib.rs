@@ -4,6 +4,8 @@
 //! `watch` makes all of them from the API's objects (`gateway` those of the Gateway API) and says in their status where they are reached;
 //! `forward` passes one request on (`letter` to its pods, `line` and `pool` have the connections), `stream` a whole connection, `datagrams` those of a client, `listen` takes them. Must not know nodes or pod networks.
 
+#![forbid(unsafe_code)]
+
 mod action;
 mod annotations;
 mod body;

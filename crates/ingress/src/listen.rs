@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Lanes, Tasks};
+use base::{CoreRuntimes, Tasks};
 use connections::{Budget, Connection, Pool, TrackedBody};
 use hashbrown::HashMap;
 use hyper::service::service_fn;
@@ -64,7 +64,7 @@ pub struct Doors {
     pool: Pool,
     /// Separate from `pool`: UDP source addresses can be forged, and must not evict TCP connections.
     udp_sessions: Pool,
-    lanes: Lanes,
+    lanes: CoreRuntimes,
     address: IpAddr,
     /// Where datagrams are taken: an answer has to leave from the address that was asked.
     own: Vec<IpAddr>,
@@ -86,7 +86,7 @@ impl Doors {
         let [pool, udp_sessions] = [budget.ingress_clients, budget.ingress_udp_sessions].map(|limit| Pool::new(limit, 0, IDLE_TIMEOUT));
         let ingress_ports = [&http, &https].map(|listener| listener.local_addr().map_or(0, |address| address.port()));
         let own = if address.is_unspecified() { reached_at.to_vec() } else { vec![address] };
-        let lanes = Lanes::new("ingress-lane", tasks).map_err(Error::Threads)?;
+        let lanes = CoreRuntimes::new("ingress-lane", tasks).map_err(Error::Threads)?;
         let mut doors = Self {
             state: state.clone(),
             tasks: tasks.clone(),
@@ -178,7 +178,7 @@ struct Door {
     state: Arc<State>,
     pool: Pool,
     /// A connection stays on one, with those to pods that it needs.
-    lanes: Lanes,
+    lanes: CoreRuntimes,
     /// Connections outlive their port.
     spawner: Spawner,
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use api::meta::v1::ObjectMeta;
 use api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
-use base::Order;
 use hashbrown::HashMap;
 use http::header::{HeaderMap, HeaderName};
 use http::{Method, Uri};
@@ -146,7 +145,7 @@ impl Routes {
     pub fn new(ingresses: &[Arc<Ingress>], mut entries: Vec<Entry>, listeners: HashMap<u16, Listeners>, owners: Arc<Owners>) -> Self {
         let mut routes = Self { owners, listeners, ..Self::default() };
         let mut sorted: Vec<&Arc<Ingress>> = ingresses.iter().collect();
-        sorted.order_by_cached_key(|ingress| age(&ingress.metadata));
+        sorted.sort_by_cached_key(|ingress| age(&ingress.metadata));
         let mut canaries = Vec::new();
         for ingress in sorted {
             match Wishes::of(ingress.metadata.annotations.as_ref()).0.canary {
@@ -156,12 +155,12 @@ impl Routes {
         }
         canaries.into_iter().for_each(|(canary, weights)| routes.divert(canary, weights, &mut entries));
         ingresses.iter().for_each(|ingress| routes.close_hosts(ingress, &mut entries));
-        entries.order_by(|one, other| one.age.cmp(&other.age));
+        entries.sort_by(|one, other| one.age.cmp(&other.age));
         for entry in entries {
             routes.hosts.entry(entry.host).or_default().push(entry.route);
         }
         // A stable sort: the older of two equal rules stays first.
-        routes.hosts.values_mut().for_each(|list| list.order_by_key(|route| route.matcher.rank(route.place == Place::Ingress)));
+        routes.hosts.values_mut().for_each(|list| list.sort_by_key(|route| route.matcher.rank(route.place == Place::Ingress)));
         routes
     }
 

@@ -38,7 +38,7 @@ mod tests {
     #[tokio::test]
     async fn a_panic_on_a_connection_thread_fails_the_controller() {
         let tasks = Tasks::new();
-        let lanes = base::Lanes::new("test", &tasks).unwrap();
+        let lanes = base::CoreRuntimes::new("test", &tasks).unwrap();
         {
             let _lane = lanes.enter();
             Spawner::new(&tasks).spawn(async { panic!("injected") });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::core::v1::{ConfigMap, Namespace, ObjectReference, Secret, Service, ServicePort};
 use api::discovery::v1::EndpointSlice;
 use api::networking::v1::{Ingress, IngressBackend, IngressClass};
-use base::{Order, Tasks};
+use base::Tasks;
 use client::{Client, EventType, Informer, Informers, Recorder, object_ref};
 use hashbrown::{HashMap, HashSet};
 use parking_lot::RwLock;
@@ -188,7 +188,7 @@ impl Watch {
             }
         };
         let mut ours: Vec<Arc<Ingress>> = self.ingresses.list().into_iter().filter(is_ours).collect();
-        ours.order_by_cached_key(|ingress| age(&ingress.metadata));
+        ours.sort_by_cached_key(|ingress| age(&ingress.metadata));
         ours
     }
 

@@ -1,5 +1,7 @@
 //! The table of kinds: one row per resource with its pure hooks, schemas, patches, codecs, table printing. Must not do I/O.
 
+#![forbid(unsafe_code)]
+
 pub mod apply;
 pub mod check;
 pub mod custom;

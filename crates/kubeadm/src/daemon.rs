@@ -1,5 +1,7 @@
 //! Background processes: start detached, find again by pid file, stop. A pid is only trusted when /proc says that it is the program we started.
 
+#![allow(unsafe_code, reason = "pre_exec")]
+
 use std::fs;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::process::CommandExt;
@@ -23,7 +25,7 @@ pub fn spawn_detached(command: &mut Command, log: impl Into<Log>, pid_file: Opti
     unsafe {
         command.pre_exec(|| {
             rustix::process::setsid()?;
-            // Ours alone to do without (see `huge_pages`): a container runtime and its containers decide for themselves.
+            // Ours alone to do without (see `disable_huge_pages`): a container runtime and its containers decide for themselves.
             rustix::thread::disable_transparent_huge_pages(false)?;
             Ok(())
         });

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use base::Order;
 use serde_json::{Value, json};
 
 use crate::config::types::{Arg, HostPathMount};
@@ -70,7 +69,7 @@ struct Pod {
 fn command(program: &str, ours: Vec<(&str, String)>, told: &[Arg]) -> Vec<String> {
     let ours = ours.into_iter().filter(|(name, _)| !told.iter().any(|arg| arg.name == *name)).map(|(name, value)| (name.to_owned(), value));
     let mut flags: Vec<(String, String)> = ours.chain(told.iter().map(|arg| (arg.name.clone(), arg.value.clone()))).collect();
-    flags.order_by(|a, b| a.0.cmp(&b.0));
+    flags.sort_by(|a, b| a.0.cmp(&b.0));
     std::iter::once(program.to_owned()).chain(flags.into_iter().map(|(name, value)| format!("--{name}={value}"))).collect()
 }
 

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
-use base::Order;
 use serde_json::Value;
 
 use crate::config::documents::split;
@@ -66,7 +65,7 @@ impl Patches {
         let entries =
             std::fs::read_dir(folder).with_context(|| format!("could not list patch files for path {:?}", folder.display().to_string()))?;
         let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect();
-        files.order();
+        files.sort();
         let mut found = Vec::new();
         for path in files {
             let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();

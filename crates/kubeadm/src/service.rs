@@ -6,7 +6,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use base::Order;
 use host::systemd::systemctl;
 use serde_json::Value;
 
@@ -194,7 +193,7 @@ const IMAGES: &str = "/var/lib/kubelet/kubeadm-images";
 pub fn remember_images(root: &Root, names: &[String]) -> Result<()> {
     let mut known = given_images(root)?;
     known.extend(names.iter().cloned());
-    known.order();
+    known.sort();
     known.dedup();
     root.write(IMAGES, &format!("{}\n", known.join("\n")), 0o644)
 }

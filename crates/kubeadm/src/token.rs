@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result, ensure};
 use api::core::v1::Secret;
-use base::Order;
 use client::{Api, Client};
 use codec::Codec;
 use kube::api::PostParams;
@@ -173,7 +172,7 @@ pub fn from_secret(secret: &Secret) -> Result<BootstrapToken> {
         .filter_map(|(key, value)| key.strip_prefix("usage-bootstrap-").filter(|_| value == "true"))
         .map(str::to_owned)
         .collect();
-    usages.order();
+    usages.sort();
     Ok(BootstrapToken {
         token: token.to_string(),
         description: word("description"),

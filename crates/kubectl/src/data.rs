@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
-use base::Order;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -52,7 +51,7 @@ pub fn file(source: &str) -> Result<Vec<Entry>> {
     let entries = std::fs::read_dir(path).map_err(|error| anyhow!("error listing files in {path}: {}", reason(&error)))?;
     let is_file = |entry: &std::fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_file());
     let mut names: Vec<String> = entries.flatten().filter(is_file).filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.order();
+    names.sort();
     names.into_iter().map(|name| Ok((name.clone(), read(&format!("{}/{name}", path.trim_end_matches('/')))?))).collect()
 }
 

@@ -4,7 +4,6 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use base::Order;
 use serde_json::Value;
 
 use crate::failure::together;
@@ -127,7 +126,7 @@ fn expanded(name: &str) -> Result<Vec<PathBuf>> {
         }
     }
     found.retain(|path| path.exists());
-    found.order();
+    found.sort();
     if found.is_empty() { Err(anyhow!("the path {name:?} does not exist")) } else { Ok(found) }
 }
 
@@ -162,7 +161,7 @@ fn walk(folder: &Path, recursive: bool, found: &mut Vec<PathBuf>) -> Result<()> 
     let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let mut entries: Vec<PathBuf> =
         entries.with_context(|| format!("error reading {:?}", folder.display()))?.iter().map(std::fs::DirEntry::path).collect();
-    entries.order();
+    entries.sort();
     for entry in entries {
         if entry.is_dir() {
             if recursive {

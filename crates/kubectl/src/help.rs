@@ -2,8 +2,6 @@
 
 use std::fmt::Write;
 
-use base::Order;
-
 use crate::command::Command;
 use crate::flags::{Flag, Takes};
 
@@ -30,7 +28,7 @@ pub fn text(path: &[&'static Command]) -> String {
     }
     let mut flags: Vec<&Flag> = command.own_flags().collect();
     if !flags.is_empty() {
-        flags.order_by_key(|flag| flag.name);
+        flags.sort_by_key(|flag| flag.name);
         out += "\nOptions:\n";
         out += &flags.into_iter().map(described).collect::<Vec<_>>().join("\n");
     }

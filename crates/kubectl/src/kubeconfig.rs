@@ -7,7 +7,6 @@ pub mod types;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
-use base::Order;
 use serde_json::{Map, Value, json};
 
 use crate::flags::Given;
@@ -308,7 +307,7 @@ fn normal(content: &Value) -> Value {
     whole.insert("current-context".into(), content["current-context"].as_str().unwrap_or_default().into());
     for section in Section::ALL {
         let mut entries = content[section.list()].as_array().cloned().unwrap_or_default();
-        entries.order_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+        entries.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
         whole.insert(section.list().into(), if entries.is_empty() { Value::Null } else { entries.into() });
     }
     whole.into()

@@ -1,6 +1,8 @@
 //! kubectl: the command line of clusters, in upstream's words. Talks to API servers alone and works with every cluster, upstream's too.
 //! Must not know how an object is served or stored, nor the other components.
 
+#![forbid(unsafe_code)]
+
 #[macro_use]
 mod sanitize;
 

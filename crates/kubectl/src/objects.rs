@@ -1,7 +1,6 @@
 //! The objects that a command works on: those in its files, those that it names, and those that its selectors match.
 
 use anyhow::{Result, anyhow};
-use base::Order;
 use serde_json::Value;
 
 use crate::chosen::{self, Chosen, Found};
@@ -238,7 +237,7 @@ pub async fn from_files(call: &Call, strictness: Strictness, is_local: bool) -> 
         }
     }
     // Upstream tells of unknown kinds in the end.
-    picked.errors.order_by_key(|error| error.to_string().starts_with("resource mapping not found"));
+    picked.errors.sort_by_key(|error| error.to_string().starts_with("resource mapping not found"));
     Ok(picked)
 }
 

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use base::Order;
 use serde_json::Value;
 
 use crate::chosen::{self, Found};
@@ -67,7 +66,7 @@ pub async fn behind(session: &Session, namespace: &str, selector: &str, limit: D
         let query = format!("labelSelector={}", encoded(selector));
         pods.push(watch::until(session, &resource.path(namespace), &query, limit, &mut |_, pod| Ok(Some(pod.clone()))).await?);
     }
-    pods.order_by_cached_key(|pod| rank(pod, purpose));
+    pods.sort_by_cached_key(|pod| rank(pod, purpose));
     Ok(pods)
 }
 

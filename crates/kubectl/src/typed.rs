@@ -1,7 +1,6 @@
 //! Objects that this program makes itself, as upstream prints them: with what Go's types always write, and in JSON in the order of their fields.
 
 use anyhow::Result;
-use base::Order;
 use kinds::facts::{Shape, Special, TypeFacts};
 use kinds::schema::Schema;
 use rand::Rng;
@@ -143,7 +142,7 @@ fn ordered(fields: &Map<String, Value>, shape: Option<Shape>) -> Vec<(&String, O
     };
     let shape_of = |name: &str| facts.and_then(|facts| facts.field(name)).map_or(value, |field| Some(field.shape));
     let mut names: Vec<_> = fields.keys().map(|name| (name, shape_of(name))).collect();
-    names.order_by_key(|(name, _)| rank(name));
+    names.sort_by_key(|(name, _)| rank(name));
     names
 }
 

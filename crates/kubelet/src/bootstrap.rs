@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use crate::objects::{api_text, has_reason};
 use crate::options::{ConfigError, Options};
-use crate::{beside, paths};
+use crate::{paths, run_blocking};
 
 /// Upstream's names of the files that hold what the kubelet got: `kubelet-client-current.pem`.
 pub(crate) const CLIENT: &str = "kubelet-client";
@@ -49,7 +49,7 @@ async fn obtain(options: &Options) -> Result<(), BootstrapError> {
     let target = options.kubeconfig.clone().ok_or(BootstrapError::NoTarget)?;
     let settings = options.resolve()?;
     let known = target.clone();
-    if beside(move || still_valid(&known, base::clock::now())).await {
+    if run_blocking(move || still_valid(&known, base::clock::now())).await {
         return Ok(());
     }
     tracing::info!(kubeconfig = %target.display(), "no valid credentials; requesting a client certificate");
@@ -58,10 +58,10 @@ async fn obtain(options: &Options) -> Result<(), BootstrapError> {
     let first = Kubeconfig::from_yaml(&text).map_err(|error| failed(error.to_string()))?;
     let client = client::from_kubeconfig(&source, "kubelet", None).await.map_err(|error| failed(error.to_string()))?;
     let folder = settings.cert_dir.clone();
-    let key = beside(move || private_key(&folder, CLIENT)).await?;
+    let key = run_blocking(move || private_key(&folder, CLIENT)).await?;
     let certificate = request(&client, &Wanted::client(&settings.node_name), &key).await?;
     let folder = settings.cert_dir.clone();
-    beside(move || {
+    run_blocking(move || {
         let current = store(&folder, CLIENT, &certificate, &key.to_pem())?;
         with_certificate(first, source.parent().unwrap_or(Path::new("/")), &current).write(&target)
     })

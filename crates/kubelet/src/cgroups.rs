@@ -13,11 +13,11 @@ use host::cgroups::{Hierarchies, Limits, Usage, Version};
 use host::systemd::Systemd;
 use tokio::sync::Notify;
 
-use crate::beside;
-use crate::meters::{Meters, Work};
+use crate::metrics::{Metrics, Work};
 use crate::options::{ConfigError, CpuPolicy, Enforced, Settings, SwapBehavior};
 use crate::pod::resources::{self, Rules, qos};
 use crate::pod::uid;
+use crate::run_blocking;
 
 /// Who makes groups, which decides what they are called. Runtime and kubelet must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,14 +76,14 @@ struct Shared {
 
 /// The kubelet's part of the tree. Cheap to clone.
 #[derive(Clone)]
-pub struct Cgroups(Arc<Shared>, Arc<Meters>);
+pub struct Cgroups(Arc<Shared>, Arc<Metrics>);
 
 impl Cgroups {
     pub fn new(settings: &Settings, driver: Driver) -> Self {
         Self::within(settings, driver, Hierarchies::default(), Systemd::default())
     }
 
-    pub fn timed_by(self, meters: Arc<Meters>) -> Self {
+    pub fn timed_by(self, meters: Arc<Metrics>) -> Self {
         Self(self.0, meters)
     }
 
@@ -277,7 +277,7 @@ impl Cgroups {
     /// Files of cgroups answer quickly, systemd takes its time.
     async fn blocking(&self, operation: &str, work: impl FnOnce(&Shared) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let (shared, start) = (self.0.clone(), base::clock::monotonic());
-        let done = beside(move || work(&shared)).await;
+        let done = run_blocking(move || work(&shared)).await;
         self.1.operation(Work::Cgroups, operation, start.elapsed());
         done
     }

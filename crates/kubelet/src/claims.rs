@@ -15,13 +15,13 @@ use plugins::podresources::{CdiDevice, ClaimResource, DynamicResource};
 use serde::{Deserialize, Serialize};
 use tonic::transport::Channel;
 
-use crate::beside;
 use crate::context::Context;
 use crate::csi::driver::call;
 use crate::locks::NamedLocks;
 use crate::objects::api_text;
 use crate::paths;
 use crate::pod::{namespace, uid};
+use crate::run_blocking;
 use crate::runtime::cri::channel;
 
 const FILE: &str = "claims.json";
@@ -229,7 +229,7 @@ async fn save(context: &Context, pod: &Pod, prepared: &[Prepared]) -> Result<(),
     let path = paths::pod(&context.settings.root_dir, uid(pod)).join(FILE);
     let bytes = serde_json::to_vec(prepared).map_err(|error| error.to_string())?;
     context.claims.prepared.lock().insert(uid(pod).to_owned(), prepared.to_vec());
-    beside(move || crate::files::checkpoint(&path, &bytes)).await.map_err(|error| error.to_string())
+    run_blocking(move || crate::files::checkpoint(&path, &bytes)).await.map_err(|error| error.to_string())
 }
 
 /// Puts the devices of the claims that the container names into its configuration.
@@ -307,7 +307,7 @@ pub async fn unprepare(context: &Context, pod_uid: &str) -> Result<(), String> {
         }
     }
     context.claims.prepared.lock().remove(pod_uid);
-    match beside(move || std::fs::remove_file(path)).await {
+    match run_blocking(move || std::fs::remove_file(path)).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.to_string()),
         _ => Ok(()),
     }

@@ -64,7 +64,7 @@ pub struct Context {
     pub pauses: tokio::sync::watch::Sender<usize>,
     pub image_use: Mutex<crate::gc::ImageUse>,
     /// Probe attempts by their labels in `/metrics/probes`.
-    pub probe_totals: Mutex<HashMap<String, u64>>,
+    pub probe_totals: Mutex<HashMap<base::scrape::Labels, u64>>,
     pub tasks: base::Tasks,
 }
 

@@ -14,12 +14,12 @@ use host::cpus::{Cpu, CpuSet};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::beside;
 use crate::context::Context;
 use crate::options::{CpuPolicy, Settings};
 use crate::pod::resources::{limit, millis, qos, request};
 use crate::pod::{init_containers, is_sidecar, regular_containers, spec, uid};
 use crate::pods::Workers;
+use crate::run_blocking;
 use checkpoint::Given;
 
 const FILE: &str = "cpu_manager_state";
@@ -247,7 +247,7 @@ impl Manager {
         self.changed.notify_one();
         let _turn = self.saving.lock().await;
         let (path, pool) = (self.path.clone(), self.pool.lock().clone());
-        beside(move || checkpoint::save(&path, STATIC, &pool.shared, &pool.given)).await
+        run_blocking(move || checkpoint::save(&path, STATIC, &pool.shared, &pool.given)).await
     }
 }
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use api::core::v1::Pod;
 
-use crate::beside;
 use crate::context::Context;
 use crate::pod::sandbox_config::log_directory;
 use crate::pod::uid;
+use crate::run_blocking;
 
 /// How full one file system is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Disks {
             let images = at(places.images.first())?.unwrap_or(node);
             Ok(Self { node, images, containers: at(places.containers.first())?.unwrap_or(images) })
         };
-        beside(look).await.map_err(|error| format!("a file system cannot be measured: {error}"))
+        run_blocking(look).await.map_err(|error| format!("a file system cannot be measured: {error}"))
     }
 }
 
@@ -70,7 +70,7 @@ pub async fn kept_by(context: &Context, pod: &Pod) -> u64 {
     let own = crate::paths::volume(&context.settings.root_dir, uid(pod), "kubernetes.io/empty-dir", "");
     let folders = [own, log_directory(&context.settings.config.pod_logs_dir, pod)];
     let count = move || folders.iter().map(|folder| size_of(folder)).sum();
-    beside(count).await
+    run_blocking(count).await
 }
 
 /// What a folder takes of its file system; mounts below it are left out, and one that is not there takes nothing.

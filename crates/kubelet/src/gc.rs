@@ -6,16 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Order;
 use client::EventType;
 use container_api::cri as pb;
 use tokio::time::Instant;
 
-use crate::beside;
 use crate::context::Context;
 use crate::disks::Disks;
 use crate::pods::Workers;
 use crate::rotation;
+use crate::run_blocking;
 use crate::runtime::{ContainerRecord, RuntimePod, State};
 
 /// How often containers and images are looked through.
@@ -65,7 +64,7 @@ async fn remove_dead(context: &Context, workers: &Workers) {
                 continue;
             }
             let log = PathBuf::from(&record.log_path);
-            beside(move || remove_logs(log)).await;
+            run_blocking(move || remove_logs(log)).await;
         }
         for id in sandboxes {
             if let Err(error) = context.cri.remove_sandbox(id).await {
@@ -74,7 +73,7 @@ async fn remove_dead(context: &Context, workers: &Workers) {
         }
     }
     let logs = context.settings.config.pod_logs_dir.clone();
-    beside(move || remove_dangling_links(&logs)).await;
+    run_blocking(move || remove_dangling_links(&logs)).await;
 }
 
 /// Of a dead container, the rotated ones too.
@@ -147,7 +146,7 @@ fn to_remove(
     let mut unused: Vec<(&pb::Image, Option<Instant>, Instant)> =
         list.iter().filter_map(|image| uses.0.get(&image.id).map(|(first, last)| (image, *last, *first))).collect();
     unused.retain(|(_, last, first)| *last != Some(now) && now.duration_since(*first) >= min_age);
-    unused.order_by_key(|(_, last, first)| (last.unwrap_or(*first), *first));
+    unused.sort_by_key(|(_, last, first)| (last.unwrap_or(*first), *first));
     let mut left = wanted;
     let mut out = Vec::new();
     for (image, last, first) in unused {

@@ -4,8 +4,10 @@
 //! on disk but what the runtime and the volumes themselves are: after a crash containers are found by their labels and adopted. Must not talk to another
 //! component but through the API.
 
+#![forbid(unsafe_code)]
+
 pub mod admission;
-mod beside;
+mod blocking;
 pub mod bootstrap;
 pub mod cgroups;
 pub mod claims;
@@ -21,7 +23,7 @@ pub mod gc;
 pub mod hollow;
 pub mod kubelet;
 mod locks;
-pub mod meters;
+pub mod metrics;
 pub mod node;
 pub mod objects;
 pub mod options;
@@ -45,7 +47,7 @@ pub mod stop;
 pub mod storage_limits;
 pub mod volumes;
 
-use beside::beside;
+use blocking::run_blocking;
 pub use kubelet::{Kubelet, KubeletError};
 pub use options::{ConfigError, Given, Options, Settings};
 pub use shutdown::remove_logind_override;

@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::{self, security::Protections};
-use crate::beside;
 use crate::context::Context;
 use crate::pod::resize::Resize;
 use crate::pod::resources::is_critical;
@@ -21,6 +20,7 @@ use crate::pod::worker::{Shared, supervise};
 use crate::pod::{self, is_mirror, uid};
 use crate::preemption;
 use crate::resizes;
+use crate::run_blocking;
 use crate::runtime::owner;
 use crate::source::Source;
 use crate::source::mirror::{self, Manifests};
@@ -168,7 +168,7 @@ impl Pods {
             return self.waiting.push(pod);
         }
         let path = crate::paths::resize(&self.context.settings.root_dir, uid(&pod));
-        let earlier = if new { None } else { beside(move || Resize::load(&path)).await };
+        let earlier = if new { None } else { run_blocking(move || Resize::load(&path)).await };
         let shared = Shared::resumed(pod.clone(), false, earlier.unwrap_or_else(|| Resize::new(&pod)));
         if new {
             match admitted {
@@ -296,7 +296,7 @@ impl Pods {
         }
         let root = &self.context.settings.root_dir;
         let folder = crate::paths::pods(root);
-        let on_disk = beside(move || {
+        let on_disk = run_blocking(move || {
             let entries = std::fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
             entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect::<Vec<_>>()
         });

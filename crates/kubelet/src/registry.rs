@@ -10,9 +10,9 @@ use plugins::registration::registration_client::RegistrationClient;
 use plugins::registration::{InfoRequest, PluginInfo, RegistrationStatus};
 use tokio::time::Instant;
 
-use crate::beside;
 use crate::context::Context;
 use crate::csi::driver;
+use crate::run_blocking;
 use crate::runtime::cri::{RpcError, channel};
 use crate::{claims, devices};
 
@@ -45,7 +45,7 @@ pub async fn run(context: Arc<Context>) {
             continue;
         }
         let listed = folder.clone();
-        let sockets: HashSet<Socket> = match beside(move || sockets(&listed)).await {
+        let sockets: HashSet<Socket> = match run_blocking(move || sockets(&listed)).await {
             Ok(sockets) => sockets.into_iter().collect(),
             Err(error) => {
                 tracing::warn!(folder = %folder.display(), %error, "cannot scan for plugins");

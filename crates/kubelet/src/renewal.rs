@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use tower::Service;
 
 use crate::bootstrap::{BootstrapError, CLIENT, Wanted, private_key, request, store};
-use crate::meters::{Meters, Renewed};
+use crate::metrics::{Metrics, Renewed};
 use crate::options::Settings;
-use crate::{beside, paths};
+use crate::{paths, run_blocking};
 
 /// How often the certificate's age is looked at: some clusters sign for ten minutes only.
 pub(crate) const PERIOD: Duration = Duration::from_secs(60);
@@ -40,10 +40,10 @@ pub(crate) fn is_due(certificate: &pki::Certificate, now: jiff::Timestamp) -> bo
 }
 
 /// Renews until the process stops.
-pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf, meters: Arc<Meters>) {
+pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf, meters: Arc<Metrics>) {
     let current = paths::current_certificate(&settings.cert_dir, CLIENT);
     let known = kubeconfig.clone();
-    if beside(move || certificate_file(&known)).await.as_ref() != Some(&current) {
+    if run_blocking(move || certificate_file(&known)).await.as_ref() != Some(&current) {
         tracing::warn!(
             kubeconfig = %kubeconfig.display(),
             "the client certificate is not renewed: for rotateCertificates the kubeconfig's client-certificate must be {}",
@@ -53,7 +53,7 @@ pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf, meters
     }
     loop {
         let (file, told) = (current.clone(), meters.clone());
-        let due = beside(move || {
+        let due = run_blocking(move || {
             let certificate = pki::files::read_required(&file).and_then(|pem| pki::Certificate::from_pem(&pem))?;
             told.certificate_ends(Renewed::Client, Some(certificate.not_after));
             Ok::<_, pki::Error>(is_due(&certificate, base::clock::now()))
@@ -74,10 +74,10 @@ pub async fn run(client: Client, settings: Settings, kubeconfig: PathBuf, meters
 /// Requests and stores a new client certificate now.
 pub async fn renew(client: &Client, settings: &Settings) -> Result<(), BootstrapError> {
     let folder = settings.cert_dir.clone();
-    let key = beside(move || private_key(&folder, CLIENT)).await?;
+    let key = run_blocking(move || private_key(&folder, CLIENT)).await?;
     let certificate = request(client, &Wanted::client(&settings.node_name), &key).await?;
     let folder = settings.cert_dir.clone();
-    beside(move || store(&folder, CLIENT, &certificate, &key.to_pem())).await?;
+    run_blocking(move || store(&folder, CLIENT, &certificate, &key.to_pem())).await?;
     tracing::info!("the client certificate is renewed");
     Ok(())
 }
@@ -89,7 +89,7 @@ pub fn follow(client: Client, kubeconfig: PathBuf) -> base::Boxed<'static, Clien
 
 async fn renewed(client: Client, kubeconfig: PathBuf) -> Client {
     let known = kubeconfig.clone();
-    let Some(file) = beside(move || certificate_file(&known)).await else { return client };
+    let Some(file) = run_blocking(move || certificate_file(&known)).await else { return client };
     let namespace = client.default_namespace().to_owned();
     let latest = Latest { client, modified: modified(&file).await, looked: base::clock::monotonic() };
     Client::new(Following { latest: Arc::new(Mutex::new(latest)), file, kubeconfig }, namespace)

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use api::core::v1::Pod;
-use base::Order;
 use client::EventType;
 
 use crate::admission;
@@ -27,7 +26,7 @@ pub fn settle(context: &Context, workers: &Workers) {
             desired.asked.filter(|_| stays).map(|asked| (shared, asked))
         })
         .collect();
-    asking.order_by_key(|(shared, asked)| rank(&shared.pod(), asked));
+    asking.sort_by_key(|(shared, asked)| rank(&shared.pod(), asked));
     for (shared, asked) in asking {
         let active = workers.active(&context.statuses);
         let others: Vec<&Pod> = active.iter().map(|other| &**other).filter(|other| uid(other) != uid(&asked)).collect();

@@ -5,8 +5,6 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::Order;
-
 use crate::context::Context;
 use crate::pods::Workers;
 use crate::runtime::Cri;
@@ -41,7 +39,7 @@ pub async fn one(cri: &Cri, id: &str, path: &Path, max_bytes: u64, max_files: u3
         return Ok(());
     }
     let log = path.to_owned();
-    let aside = beside(move || make_room(&log, max_files).and_then(|()| move_aside(&log))).await?;
+    let aside = run_blocking(move || make_room(&log, max_files).and_then(|()| move_aside(&log))).await?;
     let Err(cause) = reopen().await else { return Ok(()) };
     // The runtime still writes to the old file: it gets its name back.
     match tokio::fs::rename(&aside, path).await {
@@ -50,7 +48,7 @@ pub async fn one(cri: &Cri, id: &str, path: &Path, max_bytes: u64, max_files: u3
     }
 }
 
-async fn beside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, String> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
@@ -101,7 +99,7 @@ pub fn rotated(log: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder)?.filter_map(Result::ok).map(|entry| entry.path());
     let is_of_log = |file: &PathBuf| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&prefix));
     let mut out: Vec<PathBuf> = entries.filter(is_of_log).collect();
-    out.order();
+    out.sort();
     Ok(out)
 }
 

@@ -11,9 +11,9 @@ use rustls::sign::CertifiedKey;
 
 use crate::bootstrap::{BootstrapError, Wanted, private_key, request, store};
 use crate::context::Context;
-use crate::meters::Renewed;
+use crate::metrics::Renewed;
 use crate::renewal::{PERIOD, is_due};
-use crate::{beside, paths};
+use crate::{paths, run_blocking};
 
 const SERVER: &str = "kubelet-server";
 const TRY_AGAIN: Duration = Duration::from_secs(5);
@@ -79,12 +79,12 @@ pub async fn run(context: Arc<Context>, requested: Arc<Requested>) {
 async fn renew(context: &Context, requested: &Requested, addresses: Vec<std::net::IpAddr>) -> Result<(), BootstrapError> {
     let settings = &context.settings;
     let folder = settings.cert_dir.clone();
-    let key = beside(move || private_key(&folder, SERVER)).await?;
+    let key = run_blocking(move || private_key(&folder, SERVER)).await?;
     let leaf = pki::layout::kubelet_leaf(&settings.node_name, &addresses);
     let wanted = Wanted { signer: "kubernetes.io/kubelet-serving", usage: "server auth", leaf };
     let certificate = request(&context.client, &wanted, &key).await?;
     let (folder, pem) = (settings.cert_dir.clone(), format!("{}\n{}", certificate.trim_end(), key.to_pem()));
-    beside(move || store(&folder, SERVER, &certificate, &key.to_pem())).await?;
+    run_blocking(move || store(&folder, SERVER, &certificate, &key.to_pem())).await?;
     requested.take(&pem);
     tracing::info!("the server has a new certificate from the cluster");
     Ok(())

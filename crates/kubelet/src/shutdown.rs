@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{Backoff, Order};
+use base::Backoff;
 use client::EventType;
 use host::systemd;
 use host::systemd::logind::{Logind, Shutdown};
 
-use crate::beside;
 use crate::context::Context;
 use crate::options::KubeletConfiguration;
 use crate::pod::status::Verdict;
 use crate::pod::worker::Shared;
 use crate::pod::{kill, spec};
 use crate::pods::Workers;
+use crate::run_blocking;
 
 /// From this priority on pods are critical, and end last (scheduling.SystemCriticalPriority).
 const CRITICAL: i32 = 2_000_000_000;
@@ -49,7 +49,7 @@ pub fn stages(config: &KubeletConfiguration) -> Vec<Stage> {
         stages.push(Stage { priority: 0, seconds: seconds(all.saturating_sub(critical)) });
         stages.push(Stage { priority: CRITICAL, seconds: seconds(critical) });
     }
-    stages.order_by_key(|stage| stage.priority);
+    stages.sort_by_key(|stage| stage.priority);
     stages
 }
 
@@ -118,7 +118,7 @@ async fn raise_max_delay(logind: &Logind, needed: Duration) -> io::Result<()> {
     if logind.max_delay().await? >= needed {
         return Ok(());
     }
-    beside(move || {
+    run_blocking(move || {
         let text = format!("{OVERRIDE_HEADER}\n[Login]\nInhibitDelayMaxSec={}\n", needed.as_secs());
         pki::files::write(Path::new(OVERRIDE), text.as_bytes(), 0o644).map_err(io::Error::other)?;
         reload_logind()

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::core::v1::{ContainerStatus, Pod, PodStatus};
-use base::Order;
 use client::{Api, Client, Informer, WorkQueue};
 use codec::text::{comma, write_name, write_text};
 use codec::{Fields, View};
@@ -158,7 +157,7 @@ pub fn same(shown: &PodStatus, wanted: &PodStatus) -> bool {
     let facts = |status: &PodStatus| -> Vec<(String, String, Option<String>)> {
         let own = status.conditions.iter().flatten().filter(|condition| is_own(condition));
         let mut list: Vec<_> = own.map(|c| (c.type_.clone(), c.status.clone(), c.reason.clone())).collect();
-        list.order();
+        list.sort();
         list
     };
     shown.phase == wanted.phase

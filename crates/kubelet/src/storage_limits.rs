@@ -18,7 +18,7 @@ use crate::pod::worker::Shared;
 use crate::pod::{init_containers, regular_containers, sandbox_config, spec, uid};
 use crate::pods::Workers;
 use crate::runtime::{ContainerRecord, RuntimePod, labels};
-use crate::{beside, paths};
+use crate::{paths, run_blocking};
 
 /// How often pods with such limits are measured (upstream's monitoringInterval).
 const PERIOD: Duration = Duration::from_secs(10);
@@ -106,7 +106,7 @@ async fn measure(context: &Context, pod: &Pod, runtime: &RuntimePod, written: &H
         (container.name.clone(), own, logs.join(&container.name))
     });
     let containers: Vec<_> = containers.collect();
-    beside(move || Usage {
+    run_blocking(move || Usage {
         containers: containers.into_iter().map(|(name, own, logs)| (name, own + size_of(&logs))).collect(),
         volumes: volumes.into_iter().map(|(name, path)| (name, size_of(&path))).collect(),
     })

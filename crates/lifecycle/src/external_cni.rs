@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use network::bridge;
-use network::cni::place;
+use network::cni::directories;
 
 use crate::layout::Layout;
 use crate::notes;
@@ -22,13 +22,13 @@ pub fn folders() -> NetworkFolders {
 
 /// True if none is there yet.
 pub fn is_waiting() -> bool {
-    place::others(&folders().config).is_ok_and(|networks| networks.is_empty())
+    directories::others(&folders().config).is_ok_and(|networks| networks.is_empty())
 }
 
 /// Lends the plugins that such networks call and do not bring.
 pub fn lend_plugins(layout: &Layout, executable: &Path) -> Result<()> {
     let folder = folders().plugins;
-    place::lend(&folder, executable).with_context(|| format!("linking CNI plugins in {}", folder.display()))?;
+    directories::lend(&folder, executable).with_context(|| format!("linking CNI plugins in {}", folder.display()))?;
     if !folder.join("bridge").exists() {
         let text = "Flannel calls the plugins bridge, host-local and portmap, which this host lacks (Calico and Cilium bring their own). For Flannel: apt-get install containernetworking-plugins, then start the cluster again.";
         notes::tell(layout, text);
@@ -38,7 +38,7 @@ pub fn lend_plugins(layout: &Layout, executable: &Path) -> Result<()> {
 
 pub fn take_plugins_back() -> Result<()> {
     let folder = folders().plugins;
-    place::take_back(&folder).with_context(|| format!("removing linked CNI plugins from {}", folder.display()))
+    directories::take_back(&folder).with_context(|| format!("removing linked CNI plugins from {}", folder.display()))
 }
 
 /// The kernel's part: packets of pods are passed on, and those that stay on one bridge are seen by kube-proxy's rules too. `has_ipv6`: pods have it.

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use network::cni::place;
+use network::cni::directories;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Layout;
@@ -34,7 +34,7 @@ pub async fn settle(node: &Installation, executable: &Path) -> Result<Option<Pat
     };
     let runtime = Runtime::connect(&socket).await?;
     let folders = runtime.network_folders().await?;
-    let others = place::others(&folders.config).with_context(|| format!("reading {}", folders.config.display()))?;
+    let others = directories::others(&folders.config).with_context(|| format!("reading {}", folders.config.display()))?;
     let settled = before.as_ref().is_some_and(|before| before.network.as_ref() == Some(&folders));
     let in_use = !settled && runtime.others_pods(&layout.kubelet()).await? > 0;
     let theirs = folders.only.as_ref().or_else(|| kept(&others, in_use));
@@ -65,17 +65,17 @@ fn uses(theirs: &str, folder: &Path) -> String {
 
 /// The configuration of others that stays in use: one that the runtime takes before ours, or one that pods of others are on.
 fn kept(others: &[String], in_use: bool) -> Option<&String> {
-    others.first().filter(|first| in_use || first.as_str() < place::CONFLIST)
+    others.first().filter(|first| in_use || first.as_str() < directories::CONFLIST)
 }
 
 fn give_network(layout: &Layout, folders: &NetworkFolders, hidden: Option<&String>, executable: &Path) -> Result<()> {
-    place::install(&folders.plugins, executable).with_context(|| {
+    directories::install(&folders.plugins, executable).with_context(|| {
         format!("installing the network plugin in {}, where the container runtime looks for it", folders.plugins.display())
     })?;
     let mut text = format!(
         "The container runtime gets this cluster's pod network: {} and {}. `oxikube down` removes them.",
         folders.plugins.join("oxikube").display(),
-        folders.config.join(place::CONFLIST).display()
+        folders.config.join(directories::CONFLIST).display()
     );
     if let Some(hidden) = hidden {
         text += &format!(
@@ -149,7 +149,7 @@ async fn take_away(layout: &Layout, left: &Left, executable: &Path) -> Result<()
 }
 
 fn take_network(folders: &NetworkFolders, executable: &Path) -> Result<()> {
-    let gone = place::remove(&folders.plugins, &folders.config, executable)
+    let gone = directories::remove(&folders.plugins, &folders.config, executable)
         .context("removing the built-in CNI configuration from the container runtime")?;
     gone.iter().for_each(|path| say!("removed {}", path.display()));
     Ok(())

@@ -4,6 +4,8 @@
 //! defaults + file + flags -> Config -> plan(Config, Identity, observed host) -> Steps -> apply -> Supervisor
 //! ```
 
+#![forbid(unsafe_code)]
+
 /// Prints a line for the user. A closed pipe (`oxikube status | head`) is not an error.
 #[macro_export]
 macro_rules! say {

@@ -1,6 +1,8 @@
 //! Several virtual hosts on one machine: sets of Linux namespaces, and a switch that connects them. Knows nothing of Kubernetes. Every call blocks
 //! and needs root.
 
+#![forbid(unsafe_code)]
+
 mod cleanup;
 mod holder;
 mod switch;

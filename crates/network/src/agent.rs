@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use base::Tasks;
 use client::{Client, EventType, Informer, Recorder, object_ref};
-use host::keeper::Outcome;
+use host::reconciler::Outcome;
 use host::ruleset::{Family, removal};
-use host::{Change, Flow, Keeper, Net, Port};
+use host::{Change, Flow, Net, Port, TableReconciler};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::{Notify, watch};
 
+use crate::cni::directories::CONFLIST;
 use crate::cni::ipam::Ipam;
-use crate::cni::place::CONFLIST;
 use crate::cni::{attach, ports};
 use crate::firewall::{self, Passage};
 use crate::plan::{self, Current, NetworkPlan, NodeNetwork, Overlay, Snapshot, TABLE};
@@ -186,7 +186,7 @@ async fn disturbed(state: &State, net: &dyn Net) {
 #[derive(Default)]
 pub struct State {
     plan: Option<NetworkPlan>,
-    filter: Keeper,
+    filter: TableReconciler,
     passage: Passage,
     routing: Routing,
 }

@@ -6,6 +6,8 @@
 //!
 //! Must never allocate outside the node's pod CIDRs, nor touch interfaces and tables that it did not make.
 
+#![forbid(unsafe_code)]
+
 pub mod agent;
 pub mod bridge;
 pub mod cni;

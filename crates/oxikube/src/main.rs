@@ -1,9 +1,11 @@
 //! The multi-call binary: parses the command line and composes components. Holds no logic of theirs.
 
-mod bygone;
+#![forbid(unsafe_code)]
+
 mod commands;
 mod component;
-mod huge_pages;
+mod memory;
+mod removed_flags;
 mod signals;
 
 use std::ffi::OsString;
@@ -93,7 +95,7 @@ fn main() -> ExitCode {
     // `cluster run` restores it for its command.
     let umask = rustix::process::umask(rustix::fs::Mode::empty());
     kubeadm::reset_umask();
-    huge_pages::allow(false);
+    memory::disable_huge_pages();
     connections::raise_file_limit();
     let cli = match up_to_date(component::spread_name(arguments)).and_then(component::etcd_line) {
         Ok(Some(arguments)) => Cli::parse_from(arguments),
@@ -108,8 +110,8 @@ fn main() -> ExitCode {
         host::turns::never_interrupt();
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.on_thread_park(allocator::give_back_if_asked);
-    let runtime = match runtime.enable_all().on_thread_start(allocator::start_keeping).on_thread_stop(allocator::stop_keeping).build() {
+    runtime.on_thread_park(allocator::trim_if_requested);
+    let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("Error: starting the async runtime: {error}");
@@ -133,7 +135,7 @@ fn up_to_date(arguments: Vec<OsString>) -> Result<Vec<OsString>> {
         let flags = program.find_subcommand(&component).into_iter().flat_map(|component| component.get_arguments());
         flags.into_iter().any(|flag| flag.get_long() == Some(name))
     };
-    let (arguments, told) = bygone::modernize(arguments, has)?;
+    let (arguments, told) = removed_flags::modernize(arguments, has)?;
     told.iter().for_each(|line| eprintln!("{line}"));
     Ok(arguments)
 }

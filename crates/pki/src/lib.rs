@@ -1,6 +1,8 @@
 //! Certificates and keys on disk: cluster CAs, leaf certificates, service-account keys and their tokens' signatures, kubeconfig files,
 //! TLS configurations. Must not talk to a network.
 
+#![forbid(unsafe_code)]
+
 pub mod authority;
 pub mod certificate;
 mod chain;

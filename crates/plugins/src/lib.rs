@@ -1,5 +1,7 @@
 //! How a kubelet and the plugins of its node talk over sockets: messages and services, generated from `proto`, and the names of volumes.
 
+#![forbid(unsafe_code)]
+
 /// How a plugin makes itself known (k8s.io/kubelet/pkg/apis/pluginregistration/v1).
 #[allow(clippy::all, missing_docs, reason = "generated code")]
 pub mod registration {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use host::ruleset::{Chain, Family, Table, removal};
-use host::{Keeper, Net};
+use host::{Net, TableReconciler};
 
 use crate::TABLE;
 
@@ -15,7 +15,7 @@ pub enum BridgeFilter {
     #[default]
     Unknown,
     Absent,
-    Present(Keeper),
+    Present(TableReconciler),
     Unsupported,
 }
 
@@ -30,7 +30,7 @@ impl BridgeFilter {
             }
             Self::Present(keeper) => _ = keeper.write(net, vec![table()])?,
             Self::Unknown | Self::Absent => {
-                let mut keeper = Keeper::default();
+                let mut keeper = TableReconciler::default();
                 *self = match keeper.write(net, vec![table()]) {
                     Ok(_) => Self::Present(keeper),
                     // Failing here would leave all other policy rules unwritten.

@@ -7,6 +7,8 @@
 //! Every packet between pods is routed through the node (`bridge` enforces that), so all of it passes the hook `forward`. What the node itself sends to its pods and
 //! gets from them does not, and is always allowed, as the documentation of network policies has it.
 
+#![forbid(unsafe_code)]
+
 pub mod agent;
 mod bridge;
 pub mod cluster;

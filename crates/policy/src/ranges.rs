@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use base::Order;
 use host::ruleset::Family;
 use ipnet::IpNet;
 
@@ -27,7 +26,7 @@ pub fn joined<T>(mut ranges: Vec<RangeInclusive<T>>, next: impl Fn(T) -> Option<
 where
     T: Copy + Ord,
 {
-    ranges.order_by_key(|range| *range.start());
+    ranges.sort_by_key(|range| *range.start());
     let mut joined: Vec<RangeInclusive<T>> = Vec::new();
     for range in ranges {
         match joined.last_mut() {

@@ -1,7 +1,7 @@
 //! Brings the kernel in step with the cluster: the rules, then the open connections that they forbid.
 
-use host::keeper::Outcome;
-use host::{Keeper, Net};
+use host::reconciler::Outcome;
+use host::{Net, TableReconciler};
 
 use crate::bridge::BridgeFilter;
 use crate::cluster::Isolation;
@@ -10,7 +10,7 @@ use crate::{Cluster, judge};
 #[derive(Default)]
 pub struct Writer {
     pub cluster: Cluster,
-    filter: Keeper,
+    filter: TableReconciler,
     bridge: BridgeFilter,
     /// Connections have not been looked at since something was forbidden.
     unjudged: bool,

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Order;
 use base::Tasks;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -89,7 +88,7 @@ pub fn checks(snapshot: &Snapshot) -> BTreeMap<u16, Check> {
     for service in snapshot.services.values().filter(|s| s.health_port != 0) {
         // Terminating ones still get what comes, but the load balancer must learn to send nothing more.
         let mut ips: Vec<_> = snapshot.endpoints_of(&service.key).iter().filter(|e| e.local && e.ready).map(|e| e.ip).collect();
-        ips.order();
+        ips.sort();
         ips.dedup();
         // A pod with two addresses is one.
         let of_ipv4 = ips.iter().filter(|ip| ip.is_ipv4()).count();

@@ -5,6 +5,8 @@
 //! `complaints` tells what a Service cannot have, `service` is the loop around them. Must never touch rules that are not its own, nor write to the API,
 //! except for events and the `guard`'s annotation of its own Node.
 
+#![forbid(unsafe_code)]
+
 pub mod compile;
 mod complaints;
 mod feed;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::Order;
 use client::ObjectKey;
 use host::flows::{SCTP, TCP, UDP};
 use ipnet::IpNet;
@@ -307,7 +306,7 @@ impl Tracker {
 
 /// While slices are rearranged an endpoint may be in two of them: the better state counts.
 fn merge(list: &mut Vec<Endpoint>) {
-    list.order_by(|a, b| (a.ip, a.port, b.ready, b.serving).cmp(&(b.ip, b.port, a.ready, a.serving)));
+    list.sort_by(|a, b| (a.ip, a.port, b.ready, b.serving).cmp(&(b.ip, b.port, a.ready, a.serving)));
     list.dedup_by(|b, a| (a.ip, a.port) == (b.ip, b.port));
 }
 

@@ -73,12 +73,12 @@ struct Part {
     ips: Box<[IpAddr]>,
     protocol: u8,
     port: u16,
-    endpoints: Box<[Place]>,
+    endpoints: Box<[Position]>,
     /// Whether chains choose among its endpoints, in each family.
     has_chains: [bool; 2],
 }
 
-struct Place {
+struct Position {
     ip: IpAddr,
     port: u16,
     /// It is on this node, or nobody knows where.
@@ -133,7 +133,7 @@ impl Part {
                 *has_chains = true;
                 continue;
             }
-            let place = |one: &&Endpoint| Place { ip: one.ip, port: one.port, may_be_here: one.local || !one.is_placed };
+            let place = |one: &&Endpoint| Position { ip: one.ip, port: one.port, may_be_here: one.local || !one.is_placed };
             endpoints.extend(usable.iter().map(place));
         }
         let (ips, protocol) = (service.cluster_ips.as_slice().into(), service.key.protocol.number());

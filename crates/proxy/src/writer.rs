@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use host::iptables::Chains;
-use host::keeper::Outcome;
+use host::reconciler::Outcome;
 use host::ruleset::{Family, removal};
-use host::{Keeper, Net};
+use host::{Net, TableReconciler};
 
 use crate::compile::{Mode, Settings, TABLE, compile};
 use crate::flows::Frontends;
@@ -19,7 +19,7 @@ pub type Changed<'a> = Option<&'a BTreeSet<PortKey>>;
 
 /// What is in the kernel, as far as this process knows.
 pub struct Writer {
-    rules: Keeper,
+    rules: TableReconciler,
     /// Of the mode nftables: most Services, and whether the kernel is known to have them.
     sets: Sets,
     has_sets: bool,
@@ -34,7 +34,7 @@ pub struct Writer {
 impl Default for Writer {
     fn default() -> Self {
         let chains = FAMILIES.map(|family| Chains::new(family, iptables::is_own));
-        Self { rules: Keeper::default(), sets: Sets::default(), has_sets: false, chains, mode: None, udp: None }
+        Self { rules: TableReconciler::default(), sets: Sets::default(), has_sets: false, chains, mode: None, udp: None }
     }
 }
 

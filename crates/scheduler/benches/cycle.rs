@@ -142,12 +142,12 @@ fn pods(prefix: &str, (count, make): (usize, fn(usize) -> Value)) -> Vec<Arc<Kno
 }
 
 /// A scheduler without an API: what it decides comes true at once.
-struct Played {
+struct FakeCluster {
     placer: Placer,
     now: Instant,
 }
 
-impl Played {
+impl FakeCluster {
     fn new() -> Self {
         let profiles = ConfigFile::default().profiles(&Default::default()).expect("the defaults are right");
         let (first, last) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -214,7 +214,7 @@ fn busy() -> Duration {
 fn main() {
     let filter = std::env::args().skip(1).find(|argument| !argument.starts_with('-')).unwrap_or_default();
     for workload in WORKLOADS.iter().filter(|workload| workload.name.contains(&filter)) {
-        let mut played = Played::new();
+        let mut played = FakeCluster::new();
         played.add(pods("before", workload.before));
         played.place(workload.before.0, false);
         played.add(pods("large", (workload.unschedulable, |_| sized("9", 0))));

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use api::core::v1::Node;
 
 use crate::advice::{Advice, EXTENDER};
+use crate::filter_cache::{FilterResults, Tried};
 use crate::framework::{Filter, PostFilter, PreFilter, Refusal};
-use crate::looks::{Look, Tried};
 use crate::no_fit::{NoFit, availability};
 use crate::plugins::topology_placement;
 use crate::profile::Profile;
+use crate::score_cache::NodeScores;
 use crate::state::{Cache, NodeInfo, PodInfo};
-use crate::worth::Worth;
 
 /// Below this many nodes every node is looked at; above, a share of them (schedule_one.go, numFeasibleNodesToFind).
 const MIN_FEASIBLE_NODES: usize = 100;
@@ -250,7 +250,7 @@ impl<'a> Attempt<'a> {
         let open = found.iter().copied().chain(self.own_promise()).collect();
         let refused = self.asked.iter_mut().map(|asked| (asked.plugin, std::mem::take(&mut asked.refused))).collect();
         let (pod, then, tried) = (self.pod.clone(), self.cluster.journal().now(), std::mem::take(&mut self.tried));
-        self.cluster.looks.put(Look { pod, then, refused, open, tried });
+        self.cluster.looks.put(FilterResults { pod, then, refused, open, tried });
     }
 
     fn existing(&self, name: &str) -> Option<u32> {
@@ -258,7 +258,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// As `narrow`, but a node that has passed for such a pod is not looked at until it changes.
-    fn narrow_unknown(&mut self, nodes: &mut Vec<u32>, passes: &mut Worth) {
+    fn narrow_unknown(&mut self, nodes: &mut Vec<u32>, passes: &mut NodeScores) {
         // That it has a number at all says so.
         const PASSED: i64 = 0;
         let mut unknown: Vec<u32> = nodes.iter().copied().filter(|place| passes.of(*place).is_none()).collect();
@@ -428,7 +428,7 @@ impl<'a> Attempt<'a> {
             unknown.iter().zip(new).for_each(|(place, score)| worth.set(*place, score));
         }
         totals.iter_mut().zip(nodes).for_each(|(total, place)| *total += worth.of(*place).unwrap_or(0));
-        self.cluster.worths.put(worth);
+        self.cluster.score_cache.put(worth);
         self.add_scores(nodes, &mut totals, false);
         totals
     }

@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use api::scheduling::v1alpha2::PodGroup;
-use base::Order;
 use client::ObjectKey;
 use tokio::time::Instant;
 
@@ -60,7 +59,7 @@ impl Placer {
             return self.queue.put_unschedulable(first, vec![NAME], false, now);
         };
         pods.push(first);
-        pods.order_by(|one, other| {
+        pods.sort_by(|one, other| {
             let order = |queued: &QueuedPod| (Reverse(queued.pod.priority), queued.since);
             order(one).cmp(&order(other)).then_with(|| one.pod.uid.cmp(&other.pod.uid))
         });

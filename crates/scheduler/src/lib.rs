@@ -1,6 +1,8 @@
 //! kube-scheduler: chooses a node for each pod that has none. `framework` names the extension points, `plugins` has a file per plugin, `state` is the
 //! cluster as the plugins see it, `cycle` is one decision as a pure function of it, `placer` takes events and decides, `scheduler` runs it against the API.
 
+#![forbid(unsafe_code)]
+
 pub mod advice;
 pub mod config;
 pub mod cycle;
@@ -8,10 +10,10 @@ pub mod cycle;
 mod differential;
 mod eviction;
 mod extender;
+pub mod filter_cache;
 mod follow;
 pub mod framework;
 pub mod gangs;
-pub mod looks;
 pub mod no_fit;
 mod outcome;
 pub mod placer;
@@ -20,10 +22,10 @@ mod prebind;
 pub mod preemption;
 pub mod profile;
 mod scheduler;
+pub mod score_cache;
 mod server;
 pub mod state;
 mod waiting;
-pub mod worth;
 
 pub use config::Options;
 pub use scheduler::{Scheduler, SchedulerError};

@@ -7,8 +7,8 @@ use api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use client::{Delta, Informer, Informers, Object};
 
+use crate::filter_cache::FilterCache;
 use crate::framework::{ClusterEvent, PreBind, VolumeWrite};
-use crate::looks::Looks;
 use crate::outcome::BindError;
 use crate::scheduler::Shared;
 use crate::state::volumes::Known;
@@ -73,7 +73,7 @@ pub(crate) async fn follow(shared: &Arc<Shared>, informers: &Informers) -> Follo
         known(shared, informers, |cluster| &mut cluster.devices.slices),
         known(shared, informers, |cluster| {
             // Whether a node lacks a resource may depend on them.
-            cluster.looks = Looks::default();
+            cluster.looks = FilterCache::default();
             &mut cluster.devices.classes
         }),
     );

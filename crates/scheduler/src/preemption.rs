@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::meta::v1::Time;
-use base::Order;
 use client::known::KnownPod;
 
 use crate::cycle::Attempt;
@@ -128,7 +127,7 @@ fn try_nodes(attempt: &mut Attempt<'_>, nodes: &[u32], candidates: Candidates, r
         }
     }
     // Those that break no budget come first, so that they win among equals.
-    rooms.order_by_key(|room| room.violations > 0);
+    rooms.sort_by_key(|room| room.violations > 0);
     rooms
 }
 
@@ -189,7 +188,7 @@ pub fn started(pod: &PodInfo) -> (bool, Option<&Time>) {
 
 /// Priority, then age.
 fn sort_by_importance(pods: &mut [Arc<PodInfo>]) {
-    pods.order_by(|a, b| b.priority.cmp(&a.priority).then_with(|| started(a).cmp(&started(b))));
+    pods.sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| started(a).cmp(&started(b))));
 }
 
 /// Fewest broken budgets, least important victims, lowest sum of priorities, fewest pods, youngest victims.

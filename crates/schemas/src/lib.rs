@@ -1,6 +1,8 @@
 //! Reads types and their JSON schemas out of k8s-openapi's source, for tools and build scripts: compiled in as code, the schemas would take a third of its
 //! build and megabytes of the program. Must not be linked into the program.
 
+#![forbid(unsafe_code)]
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;

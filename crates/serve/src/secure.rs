@@ -10,6 +10,7 @@ use std::time::Duration;
 use api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use api::authorization::v1::{NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use base::Tasks;
+use base::scrape::{Family, Kind};
 use bytes::Bytes;
 use client::{Api, Client};
 use connections::{Connection, Pool};
@@ -28,9 +29,6 @@ use tokio_rustls::TlsAcceptor;
 use crate::flags::CertificateFiles;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Who answers is well (component-base/metrics/prometheus/slis).
-const SLIS: &str = "# HELP kubernetes_healthcheck 1 for checks that pass\n# TYPE kubernetes_healthcheck gauge\n\
-    kubernetes_healthcheck{name=\"ping\",type=\"healthz\"} 1\n";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
@@ -125,7 +123,10 @@ impl Secure {
         match path {
             "/healthz" | "/livez" | "/readyz" => text(StatusCode::OK, "ok"),
             "/metrics" | "/metrics/slis" => match self.authorize(path, chain, token).await {
-                Ok(StatusCode::OK) if path != "/metrics" => text(StatusCode::OK, SLIS),
+                Ok(StatusCode::OK) if path != "/metrics" => {
+                    let ping = [("name", "ping"), ("type", "healthz")];
+                    text(StatusCode::OK, Family::single("kubernetes_healthcheck", Kind::GAUGE, "1 for checks that pass", &ping, 1.0))
+                }
                 Ok(StatusCode::OK) => match (self.metrics)() {
                     Ok(encoded) => text(StatusCode::OK, base::scrape::plain(&encoded) + &client::metrics::text() + &base::process::text()),
                     Err(_) => text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics"),

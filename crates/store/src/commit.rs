@@ -8,10 +8,10 @@ use parking_lot::{Mutex, MutexGuard, RwLockWriteGuard};
 use tokio::sync::oneshot;
 
 use crate::checkpoint::View;
+use crate::checkpointer::Mailbox;
+use crate::commit_queue::{CommitQueue, Inbox, Message};
 use crate::engine::closed;
 use crate::index::{Change, Version};
-use crate::inlet::{Inbox, Inlet, Message};
-use crate::keeper::Desk;
 use crate::kv::{KvError, Revision};
 use crate::planted::planted;
 use crate::raft::proposals::NAME_BYTES;
@@ -36,7 +36,7 @@ pub(crate) enum Sink {
     /// Applied by their senders: no thread and no waiting, so that a paused clock stands still.
     Memory { shared: Arc<Shared>, turn: Mutex<()>, closed: AtomicBool },
     /// Through the writer's log.
-    Log { writer: Inlet, keeper: Arc<Desk> },
+    Log { writer: CommitQueue, checkpointer: Arc<Mailbox> },
     /// Through the log of a cluster.
     Member(Box<Handle>),
 }
@@ -72,11 +72,11 @@ impl Sink {
         if let Self::Member(member) = self { Some(member) } else { None }
     }
 
-    fn keeper(&self) -> Option<&Arc<Desk>> {
+    fn checkpointer(&self) -> Option<&Arc<Mailbox>> {
         match self {
             Self::Memory { .. } => None,
-            Self::Log { keeper, .. } => Some(keeper),
-            Self::Member(member) => Some(&member.keeper),
+            Self::Log { checkpointer, .. } => Some(checkpointer),
+            Self::Member(member) => Some(&member.checkpointer),
         }
     }
 
@@ -99,16 +99,16 @@ impl Sink {
 
     /// Removes what is compacted, in small steps. Without `wait` it is only begun where that needs the disk.
     pub async fn sweep(&self, wait: bool) -> Result<(), KvError> {
-        match (self, self.keeper()) {
+        match (self, self.checkpointer()) {
             (Self::Memory { shared, .. }, _) => {
                 while sweep_step(shared, Revision::MAX, &mut Vec::new()) {
                     tokio::task::yield_now().await;
                 }
                 Ok(())
             }
-            (_, Some(keeper)) if wait => keeper.order_sweep_and_wait().await.unwrap_or_else(|_| Err(closed())),
-            (_, keeper) => {
-                keeper.inspect(|keeper| keeper.order_sweep());
+            (_, Some(checkpointer)) if wait => checkpointer.order_sweep_and_wait().await.unwrap_or_else(|_| Err(closed())),
+            (_, checkpointer) => {
+                checkpointer.inspect(|checkpointer| checkpointer.order_sweep());
                 Ok(())
             }
         }
@@ -116,28 +116,28 @@ impl Sink {
 
     /// Returns when what is applied now is saved, beside the log.
     pub async fn save(&self) -> Result<(), KvError> {
-        match self.keeper() {
+        match self.checkpointer() {
             None => Ok(()),
-            Some(keeper) => keeper.order_checkpoint_and_wait().await.unwrap_or_else(|_| Err(closed())),
+            Some(checkpointer) => checkpointer.order_checkpoint_and_wait().await.unwrap_or_else(|_| Err(closed())),
         }
     }
 
     /// Everything as it is now; `None` without a disk.
     pub async fn view(&self) -> Result<Option<View>, KvError> {
-        match self.keeper() {
+        match self.checkpointer() {
             None => Ok(None),
-            Some(keeper) => keeper.order_view().await.unwrap_or_else(|_| Err(closed())).map(Some),
+            Some(checkpointer) => checkpointer.order_view().await.unwrap_or_else(|_| Err(closed())).map(Some),
         }
     }
 
     /// What the saved versions take on the disk; `None` without one.
     pub fn size_bytes(&self) -> Option<u64> {
-        self.keeper().map(|keeper| keeper.store_bytes())
+        self.checkpointer().map(|checkpointer| checkpointer.store_bytes())
     }
 
     /// Whether the disk is so full that only what makes room is taken.
     pub fn is_short(&self) -> bool {
-        self.keeper().is_some_and(|keeper| keeper.is_short())
+        self.checkpointer().is_some_and(|checkpointer| checkpointer.is_short())
     }
 
     pub async fn close(&self) -> Result<(), KvError> {
@@ -162,7 +162,7 @@ impl Sink {
 pub(crate) struct Writer {
     pub shared: Arc<Shared>,
     pub wal: Wal,
-    pub keeper: Arc<Desk>,
+    pub checkpointer: Arc<Mailbox>,
     /// Log bytes after which a checkpoint is due.
     pub checkpoint_bytes: u64,
     pub uncheckpointed_bytes: u64,
@@ -205,7 +205,7 @@ impl Writer {
         }
         // From here on senders find the channel closed.
         drop(messages);
-        self.keeper.order_close(close);
+        self.checkpointer.order_close(close);
         if let Some(healthy) = healthy {
             let _ = healthy.send(());
         }
@@ -252,7 +252,7 @@ impl Writer {
         self.uncheckpointed_bytes += records.iter().map(|record| record.len() as u64).sum::<u64>();
         if self.uncheckpointed_bytes >= self.checkpoint_bytes {
             self.uncheckpointed_bytes = 0;
-            self.keeper.order_checkpoint();
+            self.checkpointer.order_checkpoint();
         }
     }
 
@@ -273,8 +273,8 @@ impl Writer {
     fn refuse_growth(&mut self, batch: Vec<Proposal>) -> Vec<Proposal> {
         let mut room = self.wal.reserve();
         if room == Err(KvError::NoSpace) {
-            self.keeper.run_short(std::mem::take(&mut self.uncheckpointed_bytes) > 0);
-        } else if self.keeper.is_short() {
+            self.checkpointer.run_short(std::mem::take(&mut self.uncheckpointed_bytes) > 0);
+        } else if self.checkpointer.is_short() {
             room = Err(KvError::NoSpace);
         }
         let Err(error) = room else { return batch };

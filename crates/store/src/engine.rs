@@ -20,7 +20,7 @@ use crate::planted::planted;
 use crate::raft::reads::LeaseAsk;
 use crate::range::{self, Rows};
 use crate::recovery;
-use crate::reply::{Reply, beside};
+use crate::reply::{Reply, run_blocking};
 use crate::shelf::Shelf;
 use crate::state::{Command, State};
 use crate::stats::stats;
@@ -215,7 +215,7 @@ impl Engine {
         let (revision, found, shelf) = self.scan(&request).await?;
         let ready = found.is_ready();
         let rows = move || range::rows(&request, revision, found, &shelf);
-        if ready { rows() } else { beside(rows).await }
+        if ready { rows() } else { run_blocking(rows).await }
     }
 
     /// Answers a transaction without writes. All of it is of one revision, but the state is not held for all of it.
@@ -247,7 +247,7 @@ impl Engine {
             let state = self.inner.shared.state.read();
             (state.cold(txn), state.index.shelf.clone())
         };
-        if items.is_empty() { Ok(()) } else { beside(move || shelf.fill(&mut items)).await }
+        if items.is_empty() { Ok(()) } else { run_blocking(move || shelf.fill(&mut items)).await }
     }
 
     pub(crate) fn sink(&self) -> &Sink {

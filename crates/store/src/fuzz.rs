@@ -40,9 +40,9 @@ pub fn log(data: &[u8]) {
     let Recovered { mut writer, .. } = start(&files).expect("an empty disk becomes a store");
     writer.wal.append(&records).expect("a sound disk takes records");
     drop(writer);
-    let Ok(Recovered { shared, mut keeper, .. }) = start(&files) else { return };
+    let Ok(Recovered { shared, mut checkpointer, .. }) = start(&files) else { return };
     let before = content(&shared);
-    keeper.save().and_then(|()| keeper.sweep(&|_| ())).expect("a sound disk takes a checkpoint");
+    checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).expect("a sound disk takes a checkpoint");
     assert_eq!(content(&shared), before, "a checkpoint changes nothing that is seen");
     let again = start(&files).unwrap_or_else(|error| panic!("a checkpoint was written that is refused: {error}"));
     assert_eq!(content(&again.shared), before, "a start changes nothing that is seen");
@@ -110,7 +110,7 @@ fn template() -> &'static (SimFiles, u64) {
     static TEMPLATE: OnceLock<(SimFiles, u64)> = OnceLock::new();
     TEMPLATE.get_or_init(|| {
         let files = SimFiles::new();
-        let Recovered { mut writer, mut keeper, shared } = start(&files).expect("an empty disk becomes a store");
+        let Recovered { mut writer, mut checkpointer, shared } = start(&files).expect("an empty disk becomes a store");
         for round in 0..40u8 {
             let put = Op::Put(PutRequest::new(vec![b'k', round % 7], vec![round; usize::from(round) * 20]));
             let command = match round {
@@ -121,7 +121,7 @@ fn template() -> &'static (SimFiles, u64) {
             let (reply, _) = oneshot::channel();
             writer.commit(vec![Proposal { encoded: codec::encode(&command), command, reply }]);
             if round == 25 {
-                keeper.save().and_then(|()| keeper.sweep(&|_| ())).expect("a sound disk takes a checkpoint");
+                checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).expect("a sound disk takes a checkpoint");
             }
         }
         let written = shared.state.read().applied_index;

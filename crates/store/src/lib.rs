@@ -1,16 +1,20 @@
 //! The versioned key-value store with etcd's semantics, behind one trait. Must not know Kubernetes kinds.
 //!
 //! `kv` is the contract. `Engine` is the embedded store: `state` (with `index`, `lease`, `range`, `check`) is a pure state machine, `codec` its
-//! commands as bytes, `commit` the one writer with the log (`wal`) before it, `keeper` what makes the log short again (`checkpoint` of `segment`s,
+//! commands as bytes, `commit` the one writer with the log (`wal`) before it, `checkpointer` what makes the log short again (`checkpoint` of `segment`s,
 //! compaction), `shelf` where values are, `recovery` the start, `watch` the fan-out, `export` whole stores in and out, `auth` users and what they may
 //! do, `alarms`, `stats`. `raft` makes it a member of a cluster: the same state machine, log and checkpoint under Raft. Under the files lies `disk`, which tests replace.
+
+#![forbid(unsafe_code)]
 
 mod alarms;
 mod auth;
 mod check;
 mod checkpoint;
+mod checkpointer;
 mod codec;
 mod commit;
+mod commit_queue;
 mod directory;
 mod disk;
 mod engine;
@@ -19,8 +23,6 @@ mod export;
 #[doc(hidden)]
 pub mod fuzz;
 mod index;
-mod inlet;
-mod keeper;
 pub mod kv;
 mod lease;
 #[cfg(test)]

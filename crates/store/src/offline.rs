@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::checkpointer::Checkpointer;
 use crate::directory::{self, Contents};
 use crate::disk::{Files, Folder, Lock};
 use crate::export::SnapshotReader;
-use crate::keeper::Keeper;
 use crate::kv::KvError;
 use crate::options::EngineOptions;
 use crate::raft::{self, MemberOptions};
@@ -23,12 +23,12 @@ pub fn snapshot_stopped(dir: &Path, member: Option<MemberOptions>) -> Result<Sna
     let files: Arc<dyn Files> = Arc::new(Folder::open(dir).map_err(cannot)?);
     let log_files = Arc::new(Folder::open(&dir.join("wal")).map_err(cannot)?);
     let options = EngineOptions::under_cache().fitted_to(dir).map_err(cannot)?;
-    let snapshot = |keeper: &mut Keeper| {
-        keeper.save()?;
-        keeper.checkpoint.view().map(SnapshotReader::saved).ok_or_else(empty)
+    let snapshot = |checkpointer: &mut Checkpointer| {
+        checkpointer.save()?;
+        checkpointer.checkpoint.view().map(SnapshotReader::saved).ok_or_else(empty)
     };
     match member {
-        None => snapshot(&mut recovery::recover(files, log_files, &options)?.keeper),
-        Some(member) => snapshot(&mut raft::recover_offline(files, log_files, &options, member)?.keeper.lock()),
+        None => snapshot(&mut recovery::recover(files, log_files, &options)?.checkpointer),
+        Some(member) => snapshot(&mut raft::recover_offline(files, log_files, &options, member)?.checkpointer.lock()),
     }
 }

@@ -1,6 +1,5 @@
 //! Turns the versions that a scan found into a range response: filters, order, limit, as in etcd (server/etcdserver/txn/range.go).
 
-use base::Order;
 use bytes::Bytes;
 
 use crate::index::{Found, Item, Keep};
@@ -102,7 +101,7 @@ fn sort(request: &RangeRequest, items: &mut [Item]) {
         (_, order) => order,
     };
     // Equal ones keep the order of keys both ways, as Go's sort of a short list does.
-    items.order_by(|left, right| {
+    items.sort_by(|left, right| {
         let (a, b) = (&left.version, &right.version);
         let ascending = match request.sort_target {
             SortTarget::Key => a.key.cmp(&b.key),

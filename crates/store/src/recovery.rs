@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::checkpoint::{Checkpoint, Loaded, Meta};
+use crate::checkpointer::{Checkpointer, Mailbox};
 use crate::codec;
 use crate::commit::{Sink, Writer};
+use crate::commit_queue::CommitQueue;
 use crate::disk::{Files, Folder, Lock};
-use crate::inlet::Inlet;
-use crate::keeper::{Desk, Keeper};
 use crate::kv::KvError;
 use crate::options::EngineOptions;
 use crate::raft::records::is_members;
@@ -24,7 +24,7 @@ use crate::watch::Shared;
 pub(crate) struct Recovered {
     pub shared: Arc<Shared>,
     pub writer: Writer,
-    pub keeper: Keeper,
+    pub checkpointer: Checkpointer,
 }
 
 /// Opens the store in `dir` and starts its threads, supervised by `tasks`.
@@ -35,13 +35,15 @@ pub(crate) fn open(dir: &Path, options: &EngineOptions, tasks: &base::Tasks) -> 
     let options = &options.clone().fitted_to(dir).map_err(cannot)?;
     let lock = Lock::take(dir)?;
     let log_files = Folder::open(&dir.join("wal")).map_err(cannot)?;
-    let Recovered { shared, writer, keeper } = recover(Arc::new(files), Arc::new(log_files), options)?;
-    let desk = writer.keeper.clone();
-    let (messages, inbox) = Inlet::new();
+    let Recovered { shared, writer, checkpointer } = recover(Arc::new(files), Arc::new(log_files), options)?;
+    let mailbox = writer.checkpointer.clone();
+    let (messages, inbox) = CommitQueue::new();
     spawn("store-writer", "store writer", tasks, move |healthy| writer.run(inbox, healthy))?;
-    let keeper_desk = desk.clone();
-    spawn("store-keeper", "store keeper", tasks, move |healthy| Keeper::run(Arc::new(Mutex::new(keeper)), &keeper_desk, healthy, lock))?;
-    Ok((shared, Sink::Log { writer: messages, keeper: desk }))
+    let keeper_desk = mailbox.clone();
+    spawn("store-keeper", "store keeper", tasks, move |healthy| {
+        Checkpointer::run(Arc::new(Mutex::new(checkpointer)), &keeper_desk, healthy, lock)
+    })?;
+    Ok((shared, Sink::Log { writer: messages, checkpointer: mailbox }))
 }
 
 /// Runs a thread of the store. It blocks on the disk for all its life, so it is no task; a task stands for it and fails when it dies.
@@ -106,15 +108,15 @@ pub(crate) fn recover(files: Arc<dyn Files>, log_files: Arc<dyn Files>, options:
         took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         "the store is open"
     );
-    let (shared, keeper, desk) = serve(restored, wal.segments(), wal.store());
+    let (shared, checkpointer, mailbox) = serve(restored, wal.segments(), wal.store());
     let writer = Writer {
         shared: shared.clone(),
         wal,
-        keeper: desk,
+        checkpointer: mailbox,
         checkpoint_bytes: options.checkpoint_wal_bytes,
         uncheckpointed_bytes: replayed_bytes,
     };
-    Ok(Recovered { shared, writer, keeper })
+    Ok(Recovered { shared, writer, checkpointer })
 }
 
 /// Reads the checkpoint, or begins without one.
@@ -142,13 +144,14 @@ pub(crate) fn restore(checkpoint: &mut Checkpoint, loaded: Option<Loaded>, optio
 }
 
 /// Puts the state where it is used, and its checkpoint under a keeper.
-pub(crate) fn serve(restored: Restored, segments: Segments, store: u64) -> (Arc<Shared>, Keeper, Arc<Desk>) {
+pub(crate) fn serve(restored: Restored, segments: Segments, store: u64) -> (Arc<Shared>, Checkpointer, Arc<Mailbox>) {
     let Restored { state, checkpoint, saved, .. } = restored;
     let shared = Arc::new(Shared::new(state));
-    let desk = Arc::new(Desk::default());
+    let mailbox = Arc::new(Mailbox::default());
     let saved = Meta { store, ..saved };
-    let keeper = Keeper { desk: desk.clone(), shared: shared.clone(), checkpoint, segments, marks: None, saved, told_short: false };
-    (shared, keeper, desk)
+    let checkpointer =
+        Checkpointer { mailbox: mailbox.clone(), shared: shared.clone(), checkpoint, segments, marks: None, saved, told_short: false };
+    (shared, checkpointer, mailbox)
 }
 
 #[cfg(test)]

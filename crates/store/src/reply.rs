@@ -55,7 +55,7 @@ impl Pending {
 
     /// The answer; the disk is read beside the workers of the runtime.
     pub async fn finish(self) -> Result<TxnResponse, KvError> {
-        if self.is_ready() { self.read() } else { beside(move || self.read()).await }
+        if self.is_ready() { self.read() } else { run_blocking(move || self.read()).await }
     }
 
     #[cfg(test)]
@@ -65,7 +65,7 @@ impl Pending {
 }
 
 /// Runs what reads the disk on a thread that may block.
-pub(crate) async fn beside<T: Send + 'static>(read: impl FnOnce() -> Result<T, KvError> + Send + 'static) -> Result<T, KvError> {
+pub(crate) async fn run_blocking<T: Send + 'static>(read: impl FnOnce() -> Result<T, KvError> + Send + 'static) -> Result<T, KvError> {
     if reads_in_place() {
         return read();
     }

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::Order;
 use parking_lot::Mutex;
 
 use crate::disk::{File, Files, ZEROED_BYTES, is_full};
@@ -287,7 +286,7 @@ impl Segments {
                 found.push(Segment { name, first_index, bytes });
             }
         }
-        found.order_by_key(|segment| segment.first_index);
+        found.sort_by_key(|segment| segment.first_index);
         Ok(found)
     }
 

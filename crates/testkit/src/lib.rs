@@ -1,5 +1,7 @@
 //! Clusters for tests and benches: the real binary, containerd and kubectl in network and mount namespaces of their own, gone afterwards.
 
+#![forbid(unsafe_code)]
+
 pub mod answers;
 pub mod cluster;
 pub mod host;

@@ -3,6 +3,8 @@
 //! `rules` are pure functions of a `snapshot`, which records what they look up and it lacks. `load` fetches that and evaluates them again
 //! until nothing is lacking, so a question reads only what its answer depends on.
 
+#![forbid(unsafe_code)]
+
 mod change;
 mod fix;
 mod graph;

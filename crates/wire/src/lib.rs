@@ -1,6 +1,8 @@
 //! Connections of any kind as one type, and gRPC clients over them: the code of HTTP/2 is made again for each type of connection, in each crate that names
 //! one. Must not know what is said.
 
+#![forbid(unsafe_code)]
+
 mod unary;
 
 use std::io;

@@ -1,5 +1,7 @@
 //! Checks and generators of this repository: `cargo xtask TASK`.
 
+#![forbid(unsafe_code)]
+
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};

@@ -1,6 +1,8 @@
 //! YAML as JSON values, and values as the types of configuration files. Reading a text by its type would make tens of kilobytes of code for each struct.
 //! Must not know any kind of file.
 
+#![forbid(unsafe_code)]
+
 mod repeated;
 mod spelling;
 mod typed;

@@ -60,12 +60,12 @@ impl Configuration {
     }
 }
 
-struct Keeper {
+struct Limiter {
     limit: Limit,
     buckets: Mutex<HashMap<String, (TokenBucket, Instant)>>,
 }
 
-impl Keeper {
+impl Limiter {
     fn allows(&self, key: &str, now: Instant) -> bool {
         let most = if self.limit.cache_size == 0 { KEYS } else { self.limit.cache_size.unsigned_abs() as usize };
         let mut buckets = self.buckets.lock();
@@ -82,14 +82,14 @@ impl Keeper {
 }
 
 pub struct EventRateLimit {
-    keepers: Vec<Keeper>,
+    keepers: Vec<Limiter>,
 }
 
 impl EventRateLimit {
     pub fn new(configuration: &Configuration) -> Result<Self, AdmissionError> {
         let wrong = |error| AdmissionError(format!("EventRateLimit: {error}: --admission-control-config-file must set the limits"));
         configuration.check().map_err(wrong)?;
-        let keepers = configuration.limits.iter().map(|limit| Keeper { limit: limit.clone(), buckets: Mutex::default() });
+        let keepers = configuration.limits.iter().map(|limit| Limiter { limit: limit.clone(), buckets: Mutex::default() });
         Ok(Self { keepers: keepers.collect() })
     }
 }
@@ -170,7 +170,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_key_has_its_share() {
         let limit = Limit { per: Per::Namespace, qps: 1, burst: 2, cache_size: 2 };
-        let keeper = Keeper { limit, buckets: Mutex::default() };
+        let keeper = Limiter { limit, buckets: Mutex::default() };
         let start = base::clock::monotonic();
         let later = |seconds: u64| start + Duration::from_secs(seconds);
         assert_eq!([0, 0, 0].map(|at| keeper.allows("a", later(at))), [true, true, false]);

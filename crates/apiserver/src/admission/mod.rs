@@ -54,7 +54,7 @@ use tokio::time::Instant;
 use crate::auth::Auth;
 use crate::auth::rbac::Escalation;
 use crate::callouts::Callouts;
-use crate::metrics::admission::{ADMIT, Known, Meters, VALIDATE};
+use crate::metrics::admission::{ADMIT, AdmissionMetrics, Known, VALIDATE};
 
 pub use draft::Draft;
 pub use node_restriction::is_forbidden_label;
@@ -154,7 +154,7 @@ pub struct Admission {
     plugins: Vec<Enabled>,
     /// Where to look before making start-up objects; `None` in tests.
     objects: Option<crate::Objects>,
-    pub meters: Meters,
+    pub meters: AdmissionMetrics,
 }
 
 impl Admission {
@@ -166,7 +166,7 @@ impl Admission {
         callouts: &Arc<Callouts>,
         features: &Features,
     ) -> Result<Self, AdmissionError> {
-        let meters = Meters::default();
+        let meters = AdmissionMetrics::default();
         let configuration = config::Configuration::load(options)?;
         let parts = plugins::Parts {
             options,

@@ -15,7 +15,7 @@ use super::{
 use crate::Objects;
 use crate::auth::Authorizer;
 use crate::callouts::Callouts;
-use crate::metrics::admission::Meters;
+use crate::metrics::admission::AdmissionMetrics;
 use crate::{policies, webhooks};
 
 /// What plugins are made of.
@@ -26,7 +26,7 @@ pub struct Parts<'a> {
     pub objects: &'a Objects,
     pub authorizer: &'a Arc<dyn Authorizer>,
     pub callouts: &'a Arc<Callouts>,
-    pub meters: &'a Meters,
+    pub meters: &'a AdmissionMetrics,
 }
 
 enum Make {

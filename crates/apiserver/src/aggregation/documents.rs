@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::Order;
 use futures::future::join_all;
 use serde_json::{Map, Value, json};
 
@@ -64,7 +63,7 @@ impl Merged {
             let roots = self.0.iter().flat_map(|offer| [format!("/apis/{}", offer.extension.group), offer.extension.root()]);
             let roots: Vec<Value> = roots.map(Value::from).filter(|path| !paths.contains(path)).collect();
             paths.extend(roots);
-            paths.order_by(|a, b| a.as_str().cmp(&b.as_str()));
+            paths.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
             paths.dedup();
         }
         local

@@ -5,7 +5,7 @@ mod ask;
 mod availability;
 mod documents;
 mod forward;
-mod keeper;
+mod reconciler;
 mod registration;
 mod trust;
 
@@ -23,10 +23,10 @@ use serde_json::Value;
 
 pub use availability::is_available;
 pub use documents::{Description, Merged};
-pub use keeper::keep;
+pub use reconciler::keep;
 
 use crate::Objects;
-use crate::callouts::{CallError, Callouts, Identity, Peer, Place, Remote, Trust};
+use crate::callouts::{CallError, Callouts, Destination, Identity, Peer, Remote, Trust};
 use crate::options::Options;
 
 /// A group's version that another server answers for.
@@ -68,7 +68,7 @@ fn root(group: &str, version: &str) -> String {
 /// `None`: this server answers itself.
 fn peer(spec: &APIServiceSpec, identity: Option<&Arc<Identity>>) -> Option<Peer> {
     let service = spec.service.as_ref()?;
-    let place = Place::Service {
+    let place = Destination::Service {
         namespace: service.namespace.clone().unwrap_or_default(),
         name: service.name.clone().unwrap_or_default(),
         port: service.port.and_then(|port| u16::try_from(port).ok()).unwrap_or(443),

@@ -6,7 +6,6 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base::Order;
 use base::clock;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -121,7 +120,7 @@ fn tidy(path: &Path, stem: &str, extension: &str, keeping: &Keeping) -> io::Resu
             .and_then(|time| jiff::civil::DateTime::strptime("%Y-%m-%dT%H-%M-%S.%f", time).ok());
         found.extend(time.map(|time| (time, path)));
     }
-    found.order();
+    found.sort();
     found.reverse();
     let oldest =
         keeping.max_age.and_then(|age| clock::now().checked_sub(age).ok()).map(|at| at.to_zoned(jiff::tz::TimeZone::UTC).datetime());

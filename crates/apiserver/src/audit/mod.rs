@@ -1,11 +1,11 @@
 //! The audit log: who did what, as far as the policy wants it kept (apiserver/pkg/audit). The pipeline tells what happens to a request; this module
 //! writes it down. Must not know kinds.
 
+mod backend;
 mod event;
 mod file;
-mod meters;
+mod metrics;
 mod options;
-mod outlet;
 mod policy;
 mod trail;
 mod webhook;
@@ -14,14 +14,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use event::Outcome;
-pub use meters::Meters;
+pub use metrics::AuditMetrics;
 pub use options::AuditOptions;
 pub use policy::Stage;
 pub use trail::Trail;
 
+use self::backend::{Backend, Form, Sink, Stream};
 use self::file::{Keeping, LogFile};
 use self::options::Format;
-use self::outlet::{Form, Outlet, Sink, Stream};
 use self::policy::Policy;
 use self::webhook::Webhook;
 use crate::callouts::{Callouts, Named};
@@ -32,13 +32,13 @@ pub const AUDIT_ID: &str = "audit-id";
 
 pub struct Audit {
     policy: Policy,
-    outlets: Vec<Outlet>,
-    pub meters: Meters,
+    backends: Vec<Backend>,
+    pub meters: AuditMetrics,
 }
 
 impl Audit {
     /// What the flags ask for; `None`: nothing is written down.
-    pub fn new(options: &AuditOptions, callouts: &Callouts, meters: Meters) -> Result<Option<Arc<Self>>, String> {
+    pub fn new(options: &AuditOptions, callouts: &Callouts, meters: AuditMetrics) -> Result<Option<Arc<Self>>, String> {
         let (log, webhook) = (options.log.delivery()?, options.webhook.delivery()?);
         let log_path = options.audit_log_path.as_deref().filter(|path| !path.as_os_str().is_empty());
         let webhook_file = options.audit_webhook_config_file.as_deref().filter(|path| !path.as_os_str().is_empty());
@@ -49,26 +49,26 @@ impl Audit {
             return Ok(None);
         };
         let policy = read(policy)?;
-        let mut outlets = Vec::new();
+        let mut backends = Vec::new();
         if let Some(path) = log_path {
             let form = if options.audit_log_format == Format::Json { Form::Line } else { Form::Text };
-            outlets.push(Outlet::new("log", form, log, sink(options, path)?, meters.errors_of("log")));
+            backends.push(Backend::new("log", form, log, sink(options, path)?, meters.errors_of("log")));
         }
         if let Some(path) = webhook_file {
             let server = Named::of_file(path, callouts).map_err(|error| format!("--audit-webhook-config-file: {error}"))?;
             let sink = Webhook { server, backoff: options.audit_webhook_initial_backoff };
-            outlets.push(Outlet::new("webhook", Form::Item, webhook, Arc::new(sink), meters.errors_of("webhook")));
+            backends.push(Backend::new("webhook", Form::Item, webhook, Arc::new(sink), meters.errors_of("webhook")));
         }
-        Ok((!outlets.is_empty()).then(|| Arc::new(Self { policy, outlets, meters })))
+        Ok((!backends.is_empty()).then(|| Arc::new(Self { policy, backends, meters })))
     }
 
     pub fn start(&self, tasks: &base::Tasks) {
-        self.outlets.iter().for_each(|outlet| outlet.start(tasks));
+        self.backends.iter().for_each(|backend| backend.start(tasks));
     }
 
     /// Waits until everything is written.
     pub async fn flush(&self) {
-        futures::future::join_all(self.outlets.iter().map(Outlet::flush)).await;
+        futures::future::join_all(self.backends.iter().map(Backend::flush)).await;
     }
 }
 

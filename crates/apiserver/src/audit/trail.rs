@@ -176,7 +176,7 @@ impl Trail {
             stage_timestamp: &now,
             annotations: Cow::Borrowed(annotations),
         };
-        self.audit.outlets.iter().map(|outlet| outlet.encode(&event)).collect()
+        self.audit.backends.iter().map(|backend| backend.encode(&event)).collect()
     }
 
     /// Hands out what `events` gave; whether the request may go on.
@@ -185,9 +185,9 @@ impl Trail {
         if !events.is_empty() {
             self.audit.meters.events.inc();
         }
-        for (outlet, event) in self.audit.outlets.iter().zip(events) {
+        for (backend, event) in self.audit.backends.iter().zip(events) {
             if let Some(event) = event {
-                may_go_on &= outlet.take(event).await;
+                may_go_on &= backend.take(event).await;
             }
         }
         if !may_go_on {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base::Boxed;
 use bytes::Bytes;
 
-use super::outlet::Sink;
+use super::backend::Sink;
 use crate::callouts::Named;
 
 /// Upstream: defaultRequestTimeout in apiserver/pkg/util/webhook.

@@ -8,7 +8,6 @@ use api::core::v1::{Node, Pod, Secret, ServiceAccount};
 use api::meta::v1::{ObjectMeta, Time};
 use api::{FieldErrors, Path, StatusError};
 use base::Boxed;
-use base::Order;
 use base::clock;
 use bytes::Bytes;
 use pki::jws::{self, SigningKey, VerifyingKey};
@@ -433,7 +432,7 @@ impl Tokens for ServiceAccounts {
     fn openid_configuration(&self) -> Option<Bytes> {
         let issuer = self.issuers.first().filter(|_| self.signing.is_some())?;
         let mut algorithms: Vec<serde_json::Value> = self.shown().iter().map(|key| key["alg"].clone()).collect();
-        algorithms.order_by_key(ToString::to_string);
+        algorithms.sort_by_key(ToString::to_string);
         algorithms.dedup();
         let uri = self.jwks_uri.clone().unwrap_or_else(|| format!("{}/openid/v1/jwks", issuer.trim_end_matches('/')));
         let document = json!({

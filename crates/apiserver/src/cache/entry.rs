@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use base::Order;
 use bytes::Bytes;
 use codec::Cursor;
 use kinds::apply::Owners;
@@ -69,7 +68,7 @@ fn read_labels<'j>(from: &mut Cursor<'j>, labels: &mut Vec<Label<'j>>) -> Option
     if !from.null() {
         from.fields(|from, key| from.text().map(|value| labels.push([key, value])))?;
     }
-    labels.order_by(|a, b| a[0].cmp(&b[0]));
+    labels.sort_by(|a, b| a[0].cmp(&b[0]));
     Some(())
 }
 

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 
-use super::{Peer, Place, Trust, tls};
+use super::{Destination, Peer, Trust, tls};
 use crate::Objects;
 use crate::egress::{self, Egress, Network};
 use crate::proxying::endpoints;
@@ -36,7 +36,7 @@ pub enum DialError {
 pub struct Dialer {
     objects: Objects,
     egress: Arc<Egress>,
-    place: Place,
+    place: Destination,
     name: ServerName<'static>,
     /// `None`: nothing is encrypted.
     tls: Option<Arc<ClientConfig>>,
@@ -52,9 +52,9 @@ impl Dialer {
 
     async fn dial(self) -> Result<Stream, DialError> {
         let (network, (host, port)) = match &self.place {
-            Place::Host { host, port } => (Network::ControlPlane, (host.trim_matches(['[', ']']).to_owned(), *port)),
-            Place::By { network, host, port } => (*network, (host.trim_matches(['[', ']']).to_owned(), *port)),
-            Place::Service { namespace, name, port } => (Network::Cluster, address(&self.objects, namespace, name, *port)?),
+            Destination::Host { host, port } => (Network::ControlPlane, (host.trim_matches(['[', ']']).to_owned(), *port)),
+            Destination::By { network, host, port } => (*network, (host.trim_matches(['[', ']']).to_owned(), *port)),
+            Destination::Service { namespace, name, port } => (Network::Cluster, address(&self.objects, namespace, name, *port)?),
         };
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let failed = |cause: String| DialError::Tcp { address: address.clone(), cause };

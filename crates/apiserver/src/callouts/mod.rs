@@ -33,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(90);
 const MAX_ANSWER: usize = 64 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum Destination {
     /// `host:port`.
     Host {
         host: String,
@@ -52,7 +52,7 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl Destination {
     /// Of `https://host[:port][/path]`, with the path.
     pub fn of_url(url: &str) -> Result<(Self, String), String> {
         match Self::of_server(url)? {
@@ -100,7 +100,7 @@ impl Place {
 /// A server, whom to believe that it is the one, and who we are to it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {
-    pub place: Place,
+    pub place: Destination,
     pub trust: Trust,
     pub identity: Option<Arc<Identity>>,
 }

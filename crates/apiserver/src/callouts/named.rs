@@ -11,7 +11,7 @@ use http::HeaderValue;
 use pki::kubeconfig::{Cluster, Kubeconfig, User};
 use serde_json::Value;
 
-use super::{CallError, Callouts, Identity, Peer, Place, Remote, Trust};
+use super::{CallError, Callouts, Destination, Identity, Peer, Remote, Trust};
 
 /// Upstream: DefaultRetryBackoffWithInitialDelay in apiserver/pkg/util/webhook.
 const ATTEMPTS: u32 = 5;
@@ -54,7 +54,7 @@ impl Named {
         if let Some(field) = UNKNOWN.iter().find(|field| cluster.rest.contains_key(**field) || user.rest.contains_key(**field)) {
             return Err(format!("{field} is not supported for webhooks"));
         }
-        let (place, path, is_plain) = Place::of_server(&cluster.server)?;
+        let (place, path, is_plain) = Destination::of_server(&cluster.server)?;
         let trust = if is_plain { Trust::Plain } else { trust(cluster, folder)? };
         let peer = Peer { place, trust, identity: identity(user, folder)? };
         let remote = callouts.remote(&peer).map_err(|error| error.0)?;

@@ -10,7 +10,7 @@ use api::StatusError;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, WebhookClientConfig};
 use serde_json::Value;
 
-use crate::callouts::{Callouts, Peer, Place, Remote, Trust};
+use crate::callouts::{Callouts, Destination, Peer, Remote, Trust};
 
 /// As long as a webhook may take at most.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -86,9 +86,9 @@ fn server(config: Option<&WebhookClientConfig>) -> Result<(Peer, String), String
     let config = config.ok_or("spec.conversion.webhook has no server")?;
     let (place, path) = match (&config.service, &config.url) {
         (Some(service), _) => {
-            (Place::of_service(&service.namespace, &service.name, service.port), service.path.clone().unwrap_or_default())
+            (Destination::of_service(&service.namespace, &service.name, service.port), service.path.clone().unwrap_or_default())
         }
-        (None, Some(url)) => Place::of_url(url)?,
+        (None, Some(url)) => Destination::of_url(url)?,
         (None, None) => return Err("spec.conversion.webhook.clientConfig has neither service nor URL".into()),
     };
     Ok((Peer { place, trust: Trust::of(config.ca_bundle.as_ref().map(|bundle| bundle.0.as_slice())), identity: None }, path))

@@ -2,8 +2,8 @@
 //! are deleted. What is served is still the one pipeline's.
 
 mod finalize;
-mod keeper;
 mod naming;
+mod reconciler;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use kinds::{Row, RowRef};
 use parking_lot::{Mutex, RwLock};
 use store::{Event, EventKind, KeyValue};
 
-pub use keeper::keep;
+pub use reconciler::keep;
 
 use crate::cache::Collection;
 use crate::conversion::Converter;

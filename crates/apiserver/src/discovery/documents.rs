@@ -2,7 +2,6 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use base::Order;
 use kinds::custom::versions::rank;
 use kinds::{KindInfo, Subresource};
 use serde_json::{Value, json};
@@ -18,7 +17,7 @@ fn versions<'t>(table: &'t Table, group: &str) -> Vec<&'t str> {
             found.push(resource.info().version);
         }
     }
-    found.order_by_key(|version| std::cmp::Reverse(rank(version)));
+    found.sort_by_key(|version| std::cmp::Reverse(rank(version)));
     found
 }
 
@@ -54,7 +53,7 @@ pub fn paths(table: &Table) -> Value {
     ] {
         paths.push(path.to_owned());
     }
-    paths.order();
+    paths.sort();
     json!({ "paths": paths })
 }
 
@@ -97,7 +96,7 @@ pub fn resources(table: &Table, group: &str, version: &str) -> Option<Value> {
         list.push(resource_entry(info));
         list.extend(info.subresources.iter().map(|sub| subresource_entry(info, sub)));
     }
-    list.order_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    list.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     Some(json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": list}))
 }
@@ -169,7 +168,7 @@ pub fn aggregated(table: &Table, core: bool) -> Value {
 
 fn aggregated_version(table: &Table, group: &str, version: &str) -> Value {
     let mut list: Vec<&KindInfo> = of_version(table, group, version).map(Resource::info).collect();
-    list.order_by_key(|info| info.resource);
+    list.sort_by_key(|info| info.resource);
     let resources: Vec<Value> = list.into_iter().map(aggregated_resource).collect();
     json!({"version": version, "freshness": "Current", "resources": resources})
 }

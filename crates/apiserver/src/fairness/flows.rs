@@ -7,7 +7,7 @@ use http::HeaderValue;
 use sha2::{Digest, Sha256};
 
 use super::level::Level;
-use super::meters::FlowMeters;
+use super::metrics::FlowMetrics;
 use crate::auth::{Attributes, UserInfo, split_service_account};
 
 /// A flow schema with its priority level.
@@ -16,7 +16,7 @@ pub struct Flow {
     pub uid: Option<HeaderValue>,
     pub level_uid: Option<HeaderValue>,
     pub level: Arc<Level>,
-    pub meters: FlowMeters,
+    pub meters: FlowMetrics,
     by: By,
     rules: Vec<PolicyRulesWithSubjects>,
 }
@@ -30,7 +30,7 @@ enum By {
 }
 
 impl Flow {
-    pub fn new(schema: &FlowSchema, level: Arc<Level>, level_uid: Option<HeaderValue>, meters: FlowMeters) -> Self {
+    pub fn new(schema: &FlowSchema, level: Arc<Level>, level_uid: Option<HeaderValue>, meters: FlowMetrics) -> Self {
         let spec = schema.spec.clone().unwrap_or_default();
         let by = match spec.distinguisher_method.as_ref().map(|method| method.type_.as_str()) {
             Some("ByUser") => By::User,

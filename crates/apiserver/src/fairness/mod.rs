@@ -3,14 +3,14 @@
 
 mod dumps;
 mod flows;
-mod keeper;
 mod level;
-mod meters;
+mod metrics;
 mod pace;
 mod plain;
 mod plan;
 mod present;
 mod queues;
+mod reconciler;
 mod retry;
 mod scrape;
 mod shares;
@@ -31,12 +31,12 @@ use crate::options::Options;
 use crate::transport::body::Body;
 use crate::transport::response;
 use flows::Flow;
-pub use keeper::{defaults, keep};
 pub use level::Seat;
-use meters::Meters;
+use metrics::FairnessMetrics;
 pub use pace::Pace;
 use plain::Plain;
 use plan::Plan;
+pub use reconciler::{defaults, keep};
 use scrape::Scrape;
 pub use width::{TELLING_ONE, Width};
 
@@ -59,12 +59,12 @@ pub struct Queued {
     seats: usize,
     /// How long a request may wait for one.
     wait: Duration,
-    meters: Meters,
+    meters: FairnessMetrics,
 }
 
 /// What a request has been given.
 #[derive(Default)]
-pub struct Place {
+pub struct Assignment {
     /// Whose it is: told in headers.
     flow: Option<Arc<Flow>>,
     seat: Option<Seat>,
@@ -84,10 +84,10 @@ impl Fairness {
             ));
         }
         let registry = registry.sub_registry_with_prefix("apiserver_flowcontrol");
-        let meters = Meters::new(registry, [reads, writes]);
+        let meters = FairnessMetrics::new(registry, [reads, writes]);
         // A quarter of a request's time, as upstream.
         let wait = if options.request_timeout.is_zero() { WAIT } else { options.request_timeout / 4 };
-        let (levels, flows) = keeper::all_defaults();
+        let (levels, flows) = reconciler::all_defaults();
         let plan = Plan::new(&levels, &flows, reads + writes, None, &meters);
         let plan = Arc::new(RwLock::new(Arc::new(plan)));
         registry.register_collector(Box::new(Scrape { plan: plan.clone(), kinds: meters.kinds.clone() }));
@@ -104,23 +104,26 @@ impl Fairness {
 
     /// Waits for a seat. `width` is asked where seats are counted, with the most that one request may take there. `Err`: 429, with the place of the
     /// request for its headers.
-    pub async fn enter(&self, asked: &Attributes<'_>, width: impl FnOnce(usize) -> Width) -> Result<Place, Place> {
+    pub async fn enter(&self, asked: &Attributes<'_>, width: impl FnOnce(usize) -> Width) -> Result<Assignment, Assignment> {
         let queued = match self {
             Self::On(queued) => queued,
             Self::Off(plain) => {
-                return plain.enter(asked).map(|permit| Place { _plain: permit, ..Place::default() }).ok_or_else(Place::default);
+                return plain
+                    .enter(asked)
+                    .map(|permit| Assignment { _plain: permit, ..Assignment::default() })
+                    .ok_or_else(Assignment::default);
             }
         };
         let flow = queued.plan.read().find(asked);
         let width = if flow.level.is_exempt() { Width::ONE } else { width(flow.level.widest()) };
         let seat = level::enter(&flow, asked, width, queued.wait).await;
         let refused = seat.is_none();
-        let place = Place { flow: Some(flow), seat, _plain: None };
+        let place = Assignment { flow: Some(flow), seat, _plain: None };
         if refused { Err(place) } else { Ok(place) }
     }
 }
 
-impl Place {
+impl Assignment {
     /// For one that has no seat, in upstream's words, which are no Status (server/filters/maxinflight.go).
     pub fn refusal(&self) -> Response<Body> {
         let seconds = self.flow.as_ref().map_or(1, |flow| flow.level.retry_after.lock().refuse(base::clock::now().as_second()));

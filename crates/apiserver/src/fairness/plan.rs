@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration, PriorityLevelConfigurationSpec};
-use base::Order;
 use http::HeaderValue;
 use kinds::rows::flowcontrol::defaults::{CATCH_ALL, EXEMPT};
 use tokio::time::Instant;
 
 use super::flows::{self, Flow};
 use super::level::Level;
-use super::meters::Meters;
+use super::metrics::FairnessMetrics;
 use super::queues::Shape;
 use super::shares::{self, Claim, Share};
 use crate::auth::Attributes;
@@ -36,7 +35,7 @@ impl Plan {
         schemas: &[Arc<FlowSchema>],
         seats: usize,
         before: Option<&Self>,
-        meters: &Meters,
+        meters: &FairnessMetrics,
     ) -> Self {
         let specs: Vec<(&str, Option<&str>, &PriorityLevelConfigurationSpec)> = levels
             .iter()
@@ -51,7 +50,7 @@ impl Plan {
         };
         let levels: BTreeMap<_, _> = specs.iter().zip(shares).map(rank).collect();
         let mut schemas: Vec<&Arc<FlowSchema>> = schemas.iter().collect();
-        schemas.order_by_key(|schema| {
+        schemas.sort_by_key(|schema| {
             let (name, spec) = (schema.metadata.name.as_deref().unwrap_or_default(), schema.spec.as_ref());
             (name == CATCH_ALL, Reverse(name == EXEMPT), spec.and_then(|spec| spec.matching_precedence), name.to_owned())
         });
@@ -82,7 +81,7 @@ impl Plan {
     }
 
     /// Gives the levels their seats, as they have needed them lately.
-    pub fn allot(&self, now: Instant, meters: &Meters) {
+    pub fn allot(&self, now: Instant, meters: &FairnessMetrics) {
         let mut left = self.levels.values().map(|ranked| ranked.share.nominal as f64).sum::<f64>();
         let (mut limited, mut claims) = (Vec::new(), Vec::new());
         for ranked in self.levels.values() {

@@ -92,7 +92,7 @@ pub enum Answered {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Meters {
+pub struct AdmissionMetrics {
     steps: Times<Step>,
     known_steps: Arc<Known>,
     plugins: Times<Plugin>,
@@ -110,7 +110,7 @@ fn webhook_seconds() -> Histogram {
     Histogram::new([0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0])
 }
 
-impl Default for Meters {
+impl Default for AdmissionMetrics {
     fn default() -> Self {
         Self {
             steps: Family::new_with_constructor(seconds),
@@ -128,7 +128,7 @@ fn step(r#type: &'static str, operation: Operation, is_rejected: bool) -> Step {
     Step { r#type, operation: operation.as_str(), rejected: if is_rejected { "true" } else { "false" } }
 }
 
-impl Meters {
+impl AdmissionMetrics {
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("apiserver_admission");
         registry.register("step_admission_duration_seconds", "How long all plugins took", self.steps.clone());

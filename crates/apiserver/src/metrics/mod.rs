@@ -117,7 +117,7 @@ pub struct Course {
 }
 
 /// The metrics of requests of one kind, so that each request looks for them once.
-struct Meters {
+struct Instruments {
     /// Those answered with 200 and with 201, once there are any.
     fine: [OnceLock<Counter>; 2],
     durations: Histogram,
@@ -127,7 +127,7 @@ struct Meters {
 
 pub struct Metrics {
     pub registry: RwLock<Registry>,
-    known: RwLock<HashMap<WithDryRun, Arc<Meters>>>,
+    known: RwLock<HashMap<WithDryRun, Arc<Instruments>>>,
     requests: Family<WithCode, Counter>,
     durations: Times<WithDryRun>,
     own_durations: Times<Labels>,
@@ -223,11 +223,11 @@ impl Metrics {
         self.outdated.get_or_create(&Outdated { group, version, resource, subresource, removed_release: "" }).set(1);
     }
 
-    fn meters(&self, key: &WithDryRun) -> Arc<Meters> {
+    fn meters(&self, key: &WithDryRun) -> Arc<Instruments> {
         if let Some(known) = self.known.read().get(key) {
             return known.clone();
         }
-        let meters = Arc::new(Meters {
+        let meters = Arc::new(Instruments {
             fine: Default::default(),
             durations: self.durations.get_or_create_owned(key),
             own_durations: self.own_durations.get_or_create_owned(&key.of),

@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use base::Order;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -48,7 +47,7 @@ struct Node {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct StoreMeters(Arc<Branch>);
+pub struct StoreMetrics(Arc<Branch>);
 
 /// A request under way. One that is given up has failed.
 pub struct Timed<'a> {
@@ -77,7 +76,7 @@ impl Drop for Timed<'_> {
     }
 }
 
-impl StoreMeters {
+impl StoreMetrics {
     /// `name` tells resources apart; `labels` gives group and resource, and is asked once for each name. All names of no resource count as the empty one.
     pub fn begin<'k>(&self, operation: Operation, name: &[u8], labels: impl Fn() -> (&'k str, &'k str)) -> Timed<'_> {
         let mut node = self.find(name, &labels);
@@ -119,7 +118,7 @@ impl StoreMeters {
             }
         }
         samples.retain(|sample| sample.count > 0);
-        samples.order_by_key(|sample| sample.labels);
+        samples.sort_by_key(|sample| sample.labels);
         samples
     }
 }
@@ -132,7 +131,7 @@ struct Sample<'a> {
     buckets: Vec<(f64, u64)>,
 }
 
-impl Collector for StoreMeters {
+impl Collector for StoreMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let samples = self.samples();
         let help = "Datastore request latency";
@@ -160,7 +159,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_resource_has_its_own_counters() {
-        let meters = StoreMeters::default();
+        let meters = StoreMetrics::default();
         // Some begin alike, some are the beginning of others.
         let names: Vec<String> = (0..300).map(|number| format!("a{number}")).collect();
         for name in &names {

@@ -2,7 +2,6 @@
 
 use api::core::v1::Service;
 use api::networking::v1::IPAddress;
-use base::Order;
 use kinds::{Kind, KindInfo};
 
 use crate::cache::ROOT;
@@ -57,7 +56,7 @@ fn parse(flag: &str) -> Result<(&str, Vec<String>), String> {
     if name.split('/').count() != 2 || servers.iter().any(String::is_empty) {
         return Err(FORMAT.into());
     }
-    servers.order();
+    servers.sort();
     Ok((name, servers))
 }
 

@@ -1,7 +1,6 @@
 //! Upstream's other flags: those that mean nothing here are taken, which the log says, and those that ask for what is not there stop the start.
 //! docs/reference/kube-apiserver.md lists them.
 
-use base::Order;
 use base::flags::{self, Flags, Table};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
@@ -101,7 +100,7 @@ impl FromArgMatches for Further {
             Some((flag.get_long()?.to_owned(), values.collect::<Vec<_>>().join(",")))
         };
         let mut all: Vec<_> = command.get_arguments().filter_map(told).collect();
-        all.order();
+        all.sort();
         Ok(Self { given: flags::Further::from_arg_matches(matches)?, all })
     }
 

@@ -16,7 +16,7 @@ use super::list::{self, Found};
 use super::select::Selection;
 use super::{Core, get};
 use crate::cache::Entry;
-use crate::callouts::{Peer, Place, Trust};
+use crate::callouts::{Destination, Peer, Trust};
 use crate::transport::body::{Body, request_body};
 
 /// Where upstream asks: the ports that these have on the machine of the API server.
@@ -63,7 +63,7 @@ async fn ask(core: &Core, port: u16) -> Result<String, String> {
     if core.options.shares_process {
         return Ok("ok".into());
     }
-    let peer = Peer { place: Place::Host { host: "127.0.0.1".into(), port }, trust: Trust::Anybody, identity: None };
+    let peer = Peer { place: Destination::Host { host: "127.0.0.1".into(), port }, trust: Trust::Anybody, identity: None };
     let remote = core.callouts.remote(&peer).map_err(|error| error.0)?;
     let request = Request::get("/healthz").body(request_body(Empty::new())).map_err(|error| error.to_string())?;
     let failed = |cause: String| format!("Get \"{}\": {cause}", remote.url("/healthz"));

@@ -53,7 +53,7 @@ use crate::cache::{Cache, Objects};
 use crate::callouts::Callouts;
 use crate::definitions::Tables;
 use crate::effects::{Effects, Leases};
-use crate::fairness::{self, Fairness, Place, Width};
+use crate::fairness::{self, Assignment, Fairness, Width};
 use crate::metrics::{Course, Labels, Metrics};
 use crate::options::Options;
 use crate::record::Record;
@@ -373,7 +373,7 @@ struct Seen {
     /// For a seat.
     waited: Duration,
     held: Option<Held>,
-    place: Place,
+    place: Assignment,
 }
 
 impl Labels {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::admissionregistration::v1::{MatchCondition, MatchResources, ParamKind, ParamRef};
-use base::Order;
 use cel::{Env, Program, Type};
 use kinds::Kind;
 use kinds::expressions::{self, Names};
@@ -92,11 +91,11 @@ impl<C: Configuration> Configured<C> {
         for policy in self.objects.list::<C::Policy>(None) {
             let source = C::source(&policy);
             if let Some(mut bindings) = bindings.remove(&source.name) {
-                bindings.order_by(|a, b| a.name.cmp(&b.name));
+                bindings.sort_by(|a, b| a.name.cmp(&b.name));
                 policies.push(compile::<C>(&policy, source, bindings));
             }
         }
-        policies.order_by(|a, b| a.name.cmp(&b.name));
+        policies.sort_by(|a, b| a.name.cmp(&b.name));
         let policies: Made<C> = policies.into();
         *self.made.write() = (changed, policies.clone());
         policies

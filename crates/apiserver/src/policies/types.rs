@@ -6,7 +6,6 @@ use std::time::Duration;
 use api::admissionregistration::v1::{
     ExpressionWarning, NamedRuleWithOperations, TypeChecking, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyStatus,
 };
-use base::Order;
 use cel::{Env, Type};
 use client::Api;
 use kinds::Row;
@@ -68,7 +67,7 @@ fn kinds_of<'t>(rules: &[NamedRuleWithOperations], table: &'t Table) -> Vec<&'t 
             .any(|rule| has(&rule.api_groups, info.group) && has(&rule.api_versions, info.version) && has(&rule.resources, info.resource))
     };
     let mut found: Vec<&'t dyn Row> = table.all().iter().map(|resource| &*resource.row).filter(is_named).collect();
-    found.order_by_key(|row| (row.info().group, row.info().version, row.info().kind));
+    found.sort_by_key(|row| (row.info().group, row.info().version, row.info().kind));
     found.truncate(MOST_KINDS);
     found
 }

@@ -1,11 +1,11 @@
 //! The store as upstream's API server lays it out: keys below `--etcd-prefix`, and objects as whoever wrote them encoded them. To the rest of this crate
 //! every key is below `/registry/` and every object is JSON in the version of its row, whether it is encrypted or not. Decides nothing about objects.
 
+mod encryption;
 mod form;
 pub mod inspect;
 mod legacy;
 pub mod rotation;
-mod sealing;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,12 +15,12 @@ use bytes::Bytes;
 use futures::FutureExt;
 use store::*;
 
+use self::encryption::keyring::{Keyring, RECORD};
+use self::encryption::{Current, SealError};
 use self::form::Form;
 pub use self::form::MediaType;
-use self::sealing::keyring::{Keyring, RECORD};
-use self::sealing::{Current, SealError};
 use crate::cache::{Collection, ROOT, unreadable};
-use crate::metrics::stores::{Operation, StoreMeters, Timed};
+use crate::metrics::stores::{Operation, StoreMetrics, Timed};
 use crate::table::Table;
 
 /// A store seen so. All else passes through.
@@ -39,7 +39,7 @@ struct Layout {
     sealing: Arc<Current>,
     keyring: Option<Keyring>,
     first_undecryptable: OnceLock<String>,
-    meters: StoreMeters,
+    meters: StoreMetrics,
 }
 
 /// What flags say of the store.
@@ -63,7 +63,7 @@ impl Storage {
             sealing,
             keyring: None,
             first_undecryptable: OnceLock::new(),
-            meters: StoreMeters::default(),
+            meters: StoreMetrics::default(),
         };
         if let Some((file, signing_key)) = options.managed_keys.filter(|_| layout.sealing.now().is_empty()) {
             let keyring = Keyring::open(kv.clone(), layout.key_out(RECORD.into()), file, signing_key, layout.sealing.clone());
@@ -78,7 +78,7 @@ impl Storage {
     }
 
     /// Of this store and those beside it.
-    pub fn meters(&self) -> StoreMeters {
+    pub fn meters(&self) -> StoreMetrics {
         self.layout.meters.clone()
     }
 

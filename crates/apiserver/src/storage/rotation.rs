@@ -12,9 +12,9 @@ use store::{Compare, KeyRange, KeyValue, KvError, Op, RangeRequest, Txn, TxnResp
 use tokio::sync::Notify;
 
 use super::Storage;
-use super::sealing::SEALED;
-use super::sealing::keyring::{Keyring, RECORD, Record, key_name};
-pub use super::sealing::keyring::{KeyringError, Stage};
+use super::encryption::SEALED;
+use super::encryption::keyring::{Keyring, RECORD, Record, key_name};
+pub use super::encryption::keyring::{KeyringError, Stage};
 
 /// The non-resource URL: GET returns a `Status`, POST starts a rotation.
 pub const PATH: &str = "/oxikube/secrets-encryption";

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::Order;
 use pki::certificate::Certificate;
 use pki::tls::ServingCertificate;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -32,7 +31,7 @@ impl Certificates {
             };
             named.extend(names.into_iter().map(|name| (name.to_ascii_lowercase(), serving.clone())));
         }
-        named.order_by_key(|(name, _)| name.starts_with('*'));
+        named.sort_by_key(|(name, _)| name.starts_with('*'));
         Ok(Self { usual, named })
     }
 

@@ -1,6 +1,5 @@
 //! What the client wants to get: media type, shape (object, Table, metadata only), pretty or not, compressed or not.
 
-use base::Order;
 use http::HeaderMap;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, USER_AGENT};
 
@@ -95,7 +94,7 @@ fn clauses(accept: &str) -> impl Iterator<Item = &str> {
         })
         .filter(|(clause, q)| !clause.is_empty() && *q > 0)
         .collect();
-    list.order_by_key(|(_, q)| std::cmp::Reverse(*q));
+    list.sort_by_key(|(_, q)| std::cmp::Reverse(*q));
     list.into_iter().map(|(clause, _)| clause)
 }
 

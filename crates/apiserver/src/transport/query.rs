@@ -50,29 +50,8 @@ impl Query {
 
 /// Decodes `%41`; `plus`: also `+` as a space. Bad escapes stay as they are, bad UTF-8 becomes U+FFFD.
 pub fn decode(text: &str, plus: bool) -> String {
-    if !text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
-        return text.to_owned();
-    }
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let hex = |i: usize| bytes.get(i).and_then(|b| (*b as char).to_digit(16));
-        match bytes[at] {
-            b'%' => {
-                if let (Some(high), Some(low)) = (hex(at + 1), hex(at + 2)) {
-                    out.push((high * 16 + low) as u8);
-                    at += 3;
-                    continue;
-                }
-                out.push(b'%');
-            }
-            b'+' if plus => out.push(b' '),
-            byte => out.push(byte),
-        }
-        at += 1;
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    let spaced = (plus && text.contains('+')).then(|| text.replace('+', " "));
+    percent_encoding::percent_decode_str(spaced.as_deref().unwrap_or(text)).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

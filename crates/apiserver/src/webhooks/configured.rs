@@ -7,7 +7,6 @@ use api::admissionregistration::v1::{
     MutatingWebhook, MutatingWebhookConfiguration, RuleWithOperations, ValidatingWebhook, ValidatingWebhookConfiguration,
     WebhookClientConfig,
 };
-use base::Order;
 use http::HeaderValue;
 use kinds::Kind;
 use parking_lot::RwLock;
@@ -15,7 +14,7 @@ use parking_lot::RwLock;
 use crate::Objects;
 use crate::admission::matching::Selectors;
 use crate::auth::Authorizer;
-use crate::callouts::{Callouts, Logins, Peer, Place, Remote, Trust};
+use crate::callouts::{Callouts, Destination, Logins, Peer, Remote, Trust};
 use crate::policies::Conditions;
 
 pub struct Hook {
@@ -65,9 +64,9 @@ impl Hook {
 fn server(config: &WebhookClientConfig, callouts: &Callouts, logins: &Logins) -> Result<Server, String> {
     let (place, path) = match (&config.service, &config.url) {
         (Some(service), _) => {
-            (Place::of_service(&service.namespace, &service.name, service.port), service.path.clone().unwrap_or_default())
+            (Destination::of_service(&service.namespace, &service.name, service.port), service.path.clone().unwrap_or_default())
         }
-        (None, Some(url)) => Place::of_url(url)?,
+        (None, Some(url)) => Destination::of_url(url)?,
         (None, None) => return Err("webhook configuration must have either service or URL".into()),
     };
     let trust = Trust::of(config.ca_bundle.as_ref().map(|bundle| bundle.0.as_slice()));
@@ -133,7 +132,7 @@ impl Configured {
             }
         }
         let mut all = self.objects.list::<C>(None);
-        all.order_by(|a, b| a.metadata().name.cmp(&b.metadata().name));
+        all.sort_by(|a, b| a.metadata().name.cmp(&b.metadata().name));
         let hooks = all.iter().flat_map(|configuration| {
             let name = configuration.metadata().name.as_deref().unwrap_or_default();
             configuration.hooks().into_iter().map(move |(hook, again)| Hook::new(name, hook, again, &self.callouts, &self.logins))

@@ -15,17 +15,23 @@ use crate::admission::{AdmissionRequest, Plugin};
 use crate::audit::Trail;
 use crate::auth::Authorizer;
 use crate::callouts::{Callouts, Logins};
-use crate::metrics::admission::{ADMIT, Meters};
+use crate::metrics::admission::{ADMIT, AdmissionMetrics};
 use crate::pipeline::between;
 
 const NAME: &str = "MutatingAdmissionWebhook";
 const MUTATION: &str = "mutation.webhook.admission.k8s.io";
 const PATCH: &str = "patch.webhook.admission.k8s.io";
 
-pub struct Mutating(Configured, Meters);
+pub struct Mutating(Configured, AdmissionMetrics);
 
 impl Mutating {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins, meters: Meters) -> Self {
+    pub fn new(
+        objects: Objects,
+        callouts: Arc<Callouts>,
+        authorizer: Arc<dyn Authorizer>,
+        logins: Logins,
+        meters: AdmissionMetrics,
+    ) -> Self {
         Self(Configured::new(objects, callouts, authorizer, logins), meters)
     }
 }

@@ -13,14 +13,20 @@ use crate::admission::matching::{Equivalents, is_exempt};
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::auth::Authorizer;
 use crate::callouts::{Callouts, Logins};
-use crate::metrics::admission::{Meters, VALIDATING};
+use crate::metrics::admission::{AdmissionMetrics, VALIDATING};
 
 const ANNOTATION: &str = "failed-open.validating.webhook.admission.k8s.io";
 
-pub struct Validating(Configured, Meters);
+pub struct Validating(Configured, AdmissionMetrics);
 
 impl Validating {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins, meters: Meters) -> Self {
+    pub fn new(
+        objects: Objects,
+        callouts: Arc<Callouts>,
+        authorizer: Arc<dyn Authorizer>,
+        logins: Logins,
+        meters: AdmissionMetrics,
+    ) -> Self {
         Self(Configured::new(objects, callouts, authorizer, logins), meters)
     }
 }
@@ -68,7 +74,7 @@ async fn judge(
     index: usize,
     request: &AdmissionRequest<'_>,
     versioned: &Versioned,
-    meters: &Meters,
+    meters: &AdmissionMetrics,
 ) -> Result<(), StatusError> {
     let started = base::clock::monotonic();
     let said = ask(hook, request, versioned, false).await;

@@ -134,17 +134,7 @@ fn escaped(path: &str) -> String {
 
 /// A part of a query without its escapes.
 fn unescaped(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, behind)) = rest.split_first() {
-        let code = behind.get(..2).and_then(|hex| std::str::from_utf8(hex).ok()).and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        (rest, _) = match (first, code) {
-            (b'%', Some(code)) => (&behind[2..], bytes.push(code)),
-            (b'+', _) => (behind, bytes.push(b' ')),
-            (other, _) => (behind, bytes.push(*other)),
-        };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 fn query<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {

@@ -9,17 +9,17 @@ use super::{AnyDelta, Delta};
 use crate::erased::{AnyArc, AnyObject};
 
 /// An object keeps its place while it exists: most changes touch no table of names and no index.
-type Place = usize;
+type SlotIndex = usize;
 
 #[derive(Default)]
 pub(super) struct Cache {
     objects: Slab<AnyArc>,
     /// By namespace, then by the name that the object itself has.
-    names: HashMap<String, HashTable<Place>>,
+    names: HashMap<String, HashTable<SlotIndex>>,
     hasher: DefaultHashBuilder,
     indexes: Vec<Index>,
     /// While a list runs over a filled cache: what it has named so far.
-    listed: Option<HashSet<Place>>,
+    listed: Option<HashSet<SlotIndex>>,
 }
 
 /// Names the entries under which an index has an object.
@@ -28,11 +28,11 @@ pub(super) type Values = Box<dyn Fn(&dyn AnyObject) -> Vec<String> + Send + Sync
 struct Index {
     name: &'static str,
     values: Values,
-    entries: HashMap<String, HashSet<Place>>,
+    entries: HashMap<String, HashSet<SlotIndex>>,
 }
 
 impl Cache {
-    fn find(&self, namespace: &str, name: &str) -> Option<Place> {
+    fn find(&self, namespace: &str, name: &str) -> Option<SlotIndex> {
         self.names.get(namespace)?.find(self.hasher.hash_one(name), |place| name_of(&self.objects[*place]) == name).copied()
     }
 
@@ -73,7 +73,7 @@ impl Cache {
     /// Removes what the list has not named.
     pub fn end_list(&mut self) -> Vec<AnyDelta> {
         let Some(listed) = self.listed.take() else { return Vec::new() };
-        let gone: Vec<Place> = self.objects.iter().map(|(place, _)| place).filter(|place| !listed.contains(place)).collect();
+        let gone: Vec<SlotIndex> = self.objects.iter().map(|(place, _)| place).filter(|place| !listed.contains(place)).collect();
         gone.into_iter().map(|place| Delta::Deleted(self.remove(place))).collect()
     }
 
@@ -105,15 +105,15 @@ impl Cache {
         vec![Delta::Deleted(object)]
     }
 
-    fn insert(&mut self, object: &AnyArc) -> Place {
+    fn insert(&mut self, object: &AnyArc) -> SlotIndex {
         let place = self.objects.insert(object.clone());
-        let hash = |place: &Place| self.hasher.hash_one(name_of(&self.objects[*place]));
+        let hash = |place: &SlotIndex| self.hasher.hash_one(name_of(&self.objects[*place]));
         self.names.entry_ref(namespace_of(object)).or_default().insert_unique(hash(&place), place, hash);
         self.indexes.iter_mut().for_each(|index| index.change(place, None, Some(object)));
         place
     }
 
-    fn remove(&mut self, place: Place) -> AnyArc {
+    fn remove(&mut self, place: SlotIndex) -> AnyArc {
         let old = self.objects.remove(place);
         if let Some(names) = self.names.get_mut(namespace_of(&old)) {
             if let Ok(entry) = names.find_entry(self.hasher.hash_one(name_of(&old)), |own| *own == place) {
@@ -129,7 +129,7 @@ impl Cache {
 }
 
 impl Index {
-    fn change(&mut self, place: Place, old: Option<&AnyArc>, new: Option<&AnyArc>) {
+    fn change(&mut self, place: SlotIndex, old: Option<&AnyArc>, new: Option<&AnyArc>) {
         let [old, new] = [old, new].map(|object| object.map(|object| (self.values)(&**object)).unwrap_or_default());
         if old == new {
             return;

@@ -6,7 +6,6 @@ use api::core::v1::{AttachedVolume, PersistentVolume};
 use api::meta::v1::ObjectMeta;
 use api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
 use api::volumes::volume_spec;
-use base::Order;
 use client::known::KnownPod;
 
 /// A volume that pods of the node need.
@@ -114,7 +113,7 @@ pub fn plan(
         let is_attached = attachment.status.as_ref().is_some_and(|status| status.attached);
         plan.attached.extend(unique.filter(|_| is_attached).map(|name| AttachedVolume { name, device_path: String::new() }));
     }
-    plan.attached.order_by(|a, b| a.name.cmp(&b.name));
+    plan.attached.sort_by(|a, b| a.name.cmp(&b.name));
     plan
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use api::meta::v1::LabelSelector;
 use api::rbac::v1::{ClusterRole, PolicyRule};
 use api::selector::Selector;
-use base::Order;
 use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use kube::api::PostParams;
 
@@ -26,7 +25,7 @@ fn plan(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Option<Vec<PolicyRule>>
             .iter()
             .filter(|other| other.metadata.name != role.metadata.name && selector.matches_opt(other.metadata.labels.as_ref()))
             .collect();
-        selected.order_by(|left, right| left.metadata.name.cmp(&right.metadata.name));
+        selected.sort_by(|left, right| left.metadata.name.cmp(&right.metadata.name));
         for rule in selected.iter().flat_map(|role| role.rules.iter().flatten()) {
             if !rules.contains(rule) {
                 rules.push(rule.clone());

@@ -10,8 +10,8 @@ use client::{Api, Informer, Object, ObjectKey, Resource, WorkQueue};
 use kube::api::{Patch, PatchParams};
 
 use super::owners::{self, Claim};
+use crate::expectations::Expectations;
 use crate::frame::{Error, Result};
-use crate::written::Written;
 
 /// Index of objects by the uid of their controller; orphans are under `orphans` of their namespace.
 pub const BY_CONTROLLER: &str = "controller";
@@ -64,7 +64,7 @@ pub struct Family<'a, P, C> {
     pub key: &'a ObjectKey,
     pub parents: Api<P>,
     pub children: Api<C>,
-    pub written: &'a Written,
+    pub written: &'a Expectations,
 }
 
 impl<P, C> Family<'_, P, C>

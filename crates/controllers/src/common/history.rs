@@ -8,7 +8,6 @@ use std::sync::Arc;
 use api::apps::v1::ControllerRevision;
 use api::core::v1::PodTemplateSpec;
 use api::meta::v1::ObjectMeta;
-use base::Order;
 use client::{Api, Object, ObjectKey};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use kinds::go_json;
@@ -16,8 +15,8 @@ use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, json};
 
 use super::template;
+use crate::expectations::Expectations;
 use crate::frame::{Error, Result};
-use crate::written::Written;
 
 /// The pods' label that names their revision.
 pub const REVISION_HASH: &str = "controller-revision-hash";
@@ -107,7 +106,7 @@ pub async fn write(
     current: Current,
     api: &Api<ControllerRevision>,
     key: &ObjectKey,
-    written: &Written,
+    written: &Expectations,
 ) -> Result<Option<Arc<ControllerRevision>>> {
     let revision = match current {
         Current::Known(revision) => return Ok(Some(revision)),
@@ -136,7 +135,7 @@ fn superfluous(
     limit: usize,
 ) -> Vec<&ControllerRevision> {
     let mut old: Vec<&ControllerRevision> = revisions.iter().map(|revision| &**revision).filter(|revision| !is_live(revision)).collect();
-    old.order_by_key(|revision| revision.revision);
+    old.sort_by_key(|revision| revision.revision);
     old.truncate(old.len().saturating_sub(limit));
     old
 }
@@ -148,7 +147,7 @@ pub async fn truncate(
     limit: Option<i32>,
     api: &Api<ControllerRevision>,
     key: &ObjectKey,
-    written: &Written,
+    written: &Expectations,
 ) -> Result<()> {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(10);
     for revision in superfluous(revisions, is_live, limit) {

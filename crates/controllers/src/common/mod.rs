@@ -3,7 +3,7 @@
 pub mod batch;
 pub mod children;
 pub mod discovery;
-pub mod doomed;
+pub mod eviction_deadlines;
 pub mod history;
 pub mod nodes;
 pub mod owners;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::core::v1::PodCondition;
 use api::meta::v1::Time;
-use base::Order;
 use client::known::KnownPod;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -80,7 +79,7 @@ fn deletion_cost(pod: &KnownPod) -> i32 {
 /// on the pod's node.
 pub fn sort_for_deletion<P: AsRef<KnownPod>>(pods: &mut [P], rank: impl Fn(&KnownPod) -> usize, now: Timestamp) {
     // One key for each pod: upstream's comparison asks the uid in between for some pairs only, which is no total order, and Rust's sort may panic on that.
-    pods.order_by_cached_key(|pod| {
+    pods.sort_by_cached_key(|pod| {
         let pod: &KnownPod = pod.as_ref();
         let progress: u8 = match phase(pod) {
             "Pending" => 0,

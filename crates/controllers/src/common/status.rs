@@ -6,11 +6,11 @@ use client::{Api, Object, ObjectKey};
 use kube::api::PostParams;
 use serde::Serialize;
 
+use crate::expectations::Expectations;
 use crate::frame::Result;
-use crate::written::Written;
 
 /// Replaces the status by that of `new`. An object that is gone needs none.
-pub async fn replace<K>(objects: &Api<K>, own: &Written, key: &ObjectKey, new: &K) -> Result<()>
+pub async fn replace<K>(objects: &Api<K>, own: &Expectations, key: &ObjectKey, new: &K) -> Result<()>
 where
     K: Object + Serialize + Debug,
 {

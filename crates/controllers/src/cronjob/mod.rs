@@ -16,8 +16,8 @@ use self::plan::Snapshot;
 use crate::common::children::{BY_CONTROLLER, by_controller};
 use crate::common::status;
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Next, Result, is_namespace_terminating, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "cronjob-controller";
 
@@ -27,8 +27,8 @@ pub struct CronJobController {
     client: Client,
     recorder: Recorder,
     /// Writes to Jobs, and to the CronJob's own status.
-    written: Written,
-    own: Written,
+    written: Expectations,
+    own: Expectations,
 }
 
 impl CronJobController {
@@ -40,8 +40,8 @@ impl CronJobController {
             jobs,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            written: Written::default(),
-            own: Written::default(),
+            written: Expectations::default(),
+            own: Expectations::default(),
         }
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use api::batch::v1::{CronJob, CronJobStatus, Job};
 use api::core::v1::ObjectReference;
 use api::meta::v1::{ObjectMeta, Time};
-use base::Order;
 use client::EventType;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
@@ -202,7 +201,7 @@ fn surplus(snapshot: &Snapshot) -> Vec<Arc<Job>> {
         let is_kind = |job: &&Arc<Job>| finished(job).is_some_and(|end| end.type_ == kind);
         let mut jobs: Vec<Arc<Job>> = snapshot.jobs.iter().filter(|job| is_finished(job)).filter(is_kind).cloned().collect();
         let started = |job: &Job| job.status.as_ref().and_then(|status| status.start_time.as_ref()).map_or(Timestamp::MAX, |time| time.0);
-        jobs.order_by_key(|job| (started(job), job.metadata.name.clone()));
+        jobs.sort_by_key(|job| (started(job), job.metadata.name.clone()));
         jobs.truncate(jobs.len().saturating_sub(limit));
         surplus.extend(jobs);
     }

@@ -22,8 +22,8 @@ use self::plan::{Plan, Snapshot};
 use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, history, pods, status, taints};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "daemon-set-controller";
 const BURST: usize = 250;
@@ -38,9 +38,9 @@ pub struct DaemonSetController {
     client: Client,
     recorder: Recorder,
     /// Writes to pods, to revisions, and to the set's own status.
-    written: Written,
-    written_revisions: Written,
-    own: Written,
+    written: Expectations,
+    written_revisions: Expectations,
+    own: Expectations,
     /// How often the pod of a set on a node failed, and when it may be replaced again.
     failures: Mutex<HashMap<(String, String), (u32, Instant)>>,
 }
@@ -58,9 +58,9 @@ impl DaemonSetController {
             nodes: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "daemonset-controller", ""),
-            written: Written::default(),
-            written_revisions: Written::default(),
-            own: Written::default(),
+            written: Expectations::default(),
+            written_revisions: Expectations::default(),
+            own: Expectations::default(),
             failures: Mutex::default(),
         }
     }

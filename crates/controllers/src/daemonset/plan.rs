@@ -6,7 +6,6 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{DaemonSet, DaemonSetStatus};
 use api::core::v1::Node;
-use base::Order;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
@@ -40,7 +39,7 @@ fn by_node(snapshot: &Snapshot) -> ByNode<'_> {
     }
     nodes
         .values_mut()
-        .for_each(|pods| pods.order_by_key(|pod| (pod.node_name().is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0))));
+        .for_each(|pods| pods.sort_by_key(|pod| (pod.node_name().is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0))));
     nodes
 }
 
@@ -136,7 +135,7 @@ fn roll(snapshot: &Snapshot, by_node: &ByNode<'_>, now: Timestamp, plan: &mut Pl
         node.metadata.name.as_deref().filter(|_| stay).map(|name| (name, start))
     });
     let mut nodes: Vec<(&str, bool)> = fitting.collect();
-    nodes.order();
+    nodes.sort();
     let (mut unavailable, mut surging, mut serving, mut desired) = (0, 0, 0_usize, 0);
     let (mut broken, mut candidates, mut done, mut stranded) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (name, start) in nodes {

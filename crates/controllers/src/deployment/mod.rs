@@ -20,8 +20,8 @@ use self::plan::{Plan, Snapshot};
 use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{pods, status, template};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Next, Result, is_namespace_terminating, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "deployment-controller";
 
@@ -32,8 +32,8 @@ pub struct DeploymentController {
     client: Client,
     recorder: Recorder,
     /// Writes to the ReplicaSets, and to the Deployment itself.
-    written: Written,
-    own: Written,
+    written: Expectations,
+    own: Expectations,
 }
 
 impl DeploymentController {
@@ -48,8 +48,8 @@ impl DeploymentController {
             pods,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            written: Written::default(),
-            own: Written::default(),
+            written: Expectations::default(),
+            own: Expectations::default(),
         }
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use api::meta::v1::ObjectMeta;
-use base::Order;
 
 use crate::common::template;
 
@@ -99,7 +98,7 @@ pub fn is_rolling(deployment: &Deployment) -> bool {
 
 impl Model {
     pub fn new(deployment: Arc<Deployment>, mut sets: Vec<Arc<ReplicaSet>>) -> Self {
-        sets.order_by(|left, right| order(&left.metadata).cmp(&order(&right.metadata)));
+        sets.sort_by(|left, right| order(&left.metadata).cmp(&order(&right.metadata)));
         let entry = |set: Arc<ReplicaSet>| Entry { set: ReplicaSet::clone(&set), origin: Some(set), notes: Vec::new(), delete: false };
         let sets: Vec<Entry> = sets.into_iter().map(entry).collect();
         let current = deployment.spec.as_ref().map(|spec| &spec.template);

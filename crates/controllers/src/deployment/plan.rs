@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
-use base::Order;
 use jiff::Timestamp;
 
 use super::model::{Entry, Model, REVISION};
@@ -185,7 +184,7 @@ fn resize_in_proportion(model: &mut Model, mut active: Vec<usize>) {
     let allowed = if model.replicas() > 0 { model.replicas() + model.max_surge() } else { 0 };
     let to_add = allowed - active.iter().map(|&index| model.sets[index].replicas()).sum::<i32>();
     // The biggest first; of equal ones the newest gets more and the oldest loses more.
-    active.order_by_key(|&index| (-model.sets[index].replicas(), if to_add > 0 { -(index as i64) } else { index as i64 }));
+    active.sort_by_key(|&index| (-model.sets[index].replicas(), if to_add > 0 { -(index as i64) } else { index as i64 }));
     let mut added = 0;
     let mut sizes: Vec<i32> = Vec::with_capacity(active.len());
     for &index in &active {
@@ -229,7 +228,7 @@ fn clean_up(model: &mut Model) {
     let mut old = model.old();
     old.retain(|&index| model.sets[index].set.metadata.deletion_timestamp.is_none());
     let surplus = old.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
-    old.order_by_key(|&index| model.sets[index].revision());
+    old.sort_by_key(|&index| model.sets[index].revision());
     for index in old.into_iter().take(surplus) {
         let entry = &mut model.sets[index];
         let status = entry.set.status.as_ref();

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use self::plan::{NO_EXECUTE, Tainted};
-use crate::common::doomed::Doomed;
+use crate::common::eviction_deadlines::EvictionDeadlines;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -38,7 +38,7 @@ pub struct DeviceTaintEviction {
     /// How many pods went because of a rule, by its name.
     evicted: Mutex<HashMap<String, usize>>,
     /// Claims whose tolerations are running out.
-    doomed: Doomed,
+    doomed: EvictionDeadlines,
     client: Client,
     recorder: Recorder,
 }
@@ -66,7 +66,7 @@ impl DeviceTaintEviction {
             slices: context.informer(),
             rules: with_rules.then(|| context.informer()),
             evicted: Mutex::default(),
-            doomed: Doomed::default(),
+            doomed: EvictionDeadlines::default(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
         }

@@ -10,7 +10,7 @@ use api::resource::v1beta2::DeviceTaintRule;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
-use crate::common::doomed::Sight;
+use crate::common::eviction_deadlines::Sight;
 
 pub const NO_EXECUTE: &str = "NoExecute";
 pub const IN_PROGRESS: &str = "EvictionInProgress";
@@ -111,7 +111,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::common::doomed::Doomed;
+    use crate::common::eviction_deadlines::EvictionDeadlines;
 
     fn rule(effect: &str) -> DeviceTaintRule {
         serde_json::from_value(json!({"spec": {"deviceSelector": {"device": "b"}, "taint": {"key": "hot", "effect": effect}}})).unwrap()
@@ -128,7 +128,8 @@ mod tests {
             let claim = json!({"spec": {}, "status": {"allocation": {"devices": {"results": [result]}}}});
             let slices = [Arc::new(serde_json::from_value::<ResourceSlice>(slice).unwrap())];
             let tainted = Tainted { slices: &slices, rules: &[Arc::new(rule(NO_EXECUTE))] };
-            let (claim, doomed, key) = (serde_json::from_value(claim).unwrap(), Doomed::default(), client::ObjectKey::new("n", "c"));
+            let (claim, doomed, key) =
+                (serde_json::from_value(claim).unwrap(), EvictionDeadlines::default(), client::ObjectKey::new("n", "c"));
             let mut first = doomed.look(&key, "2026-01-01T00:00:20Z".parse().unwrap());
             tainted.left(&claim, &mut first, now);
             doomed.keep(&key, first);

@@ -23,8 +23,8 @@ use serde_json::json;
 use self::plan::Snapshot;
 use crate::common::{discovery, pods, status};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "disruption-controller";
 
@@ -37,7 +37,7 @@ pub struct DisruptionController {
     replication_controllers: Informer<ReplicationController>,
     client: Client,
     recorder: Recorder,
-    own: Written,
+    own: Expectations,
 }
 
 impl DisruptionController {
@@ -51,7 +51,7 @@ impl DisruptionController {
             replication_controllers: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "controllermanager", ""),
-            own: Written::default(),
+            own: Expectations::default(),
         }
     }
 

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use crate::common::services;
 use crate::context::Context;
 use crate::endpointslice::watch_pods;
+use crate::expectations::Expectations;
 use crate::frame::{Controller, Error, Next, Result};
-use crate::written::Written;
 
 const SERVICE_ACCOUNT: &str = "endpoint-controller";
 /// How long a worker waits for a cache that is behind before it turns to other keys.
@@ -31,7 +31,7 @@ pub struct EndpointsController {
     endpoints: Informer<Endpoints>,
     client: Client,
     recorder: Recorder,
-    written: Written,
+    written: Expectations,
     /// Services that were seen deleted, with the revision of that, until their Endpoints have been looked at.
     deleted: Arc<Mutex<HashMap<ObjectKey, u64>>>,
 }
@@ -44,7 +44,7 @@ impl EndpointsController {
             endpoints: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            written: Written::default(),
+            written: Expectations::default(),
             deleted: Arc::default(),
         }
     }

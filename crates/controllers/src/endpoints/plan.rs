@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service};
 use api::meta::v1::ObjectMeta;
-use base::Order;
 use client::known::KnownPod;
 
 use crate::common::{pods, services};
@@ -88,8 +87,8 @@ fn subsets(service: &Service, pods: &[Arc<KnownPod>]) -> Vec<EndpointSubset> {
     let mut subsets: Vec<EndpointSubset> = groups.into_values().collect();
     for subset in &mut subsets {
         let order = |address: &EndpointAddress| (address.ip.clone(), address.target_ref.as_ref().and_then(|target| target.uid.clone()));
-        subset.addresses.iter_mut().for_each(|list| list.order_by_cached_key(order));
-        subset.not_ready_addresses.iter_mut().for_each(|list| list.order_by_cached_key(order));
+        subset.addresses.iter_mut().for_each(|list| list.sort_by_cached_key(order));
+        subset.not_ready_addresses.iter_mut().for_each(|list| list.sort_by_cached_key(order));
     }
     subsets
 }
@@ -105,7 +104,7 @@ fn ports(service: &Service, pod: &KnownPod) -> Vec<EndpointPort> {
         })
     };
     let mut ports: Vec<EndpointPort> = ports.iter().filter_map(port).collect();
-    ports.order_by(|left, right| (left.port, &left.protocol, &left.name).cmp(&(right.port, &right.protocol, &right.name)));
+    ports.sort_by(|left, right| (left.port, &left.protocol, &left.name).cmp(&(right.port, &right.protocol, &right.name)));
     ports
 }
 

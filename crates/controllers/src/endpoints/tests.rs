@@ -24,7 +24,7 @@ async fn methods(events: &[String], script: &Script) -> Vec<String> {
         endpoints: cache(&[]),
         client: script.client(),
         recorder: Recorder::new(Script::new([]).client(), SERVICE_ACCOUNT, ""),
-        written: Written::default(),
+        written: Expectations::default(),
         deleted: Arc::default(),
     };
     controller.watch(&WorkQueue::new());

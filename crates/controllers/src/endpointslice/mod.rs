@@ -17,8 +17,8 @@ use kube::api::{DeleteParams, PostParams};
 use self::plan::{MANAGED_BY, MANAGER, SERVICE_NAME, Snapshot};
 use crate::common::{pods, services};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "endpointslice-controller";
 const BY_SERVICE: &str = "service";
@@ -32,7 +32,7 @@ pub struct EndpointSliceController {
     slices: Informer<EndpointSlice>,
     client: Client,
     recorder: Recorder,
-    written: Written,
+    written: Expectations,
     max_per_slice: usize,
 }
 
@@ -49,7 +49,7 @@ impl EndpointSliceController {
             slices,
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "endpoint-slice-controller", ""),
-            written: Written::default(),
+            written: Expectations::default(),
             max_per_slice,
         }
     }

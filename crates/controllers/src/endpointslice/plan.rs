@@ -6,7 +6,6 @@ use std::sync::Arc;
 use api::core::v1::{Node, Service};
 use api::discovery::v1::{Endpoint, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone};
 use api::meta::v1::ObjectMeta;
-use base::Order;
 use client::known::KnownPod;
 
 use super::zones;
@@ -68,7 +67,7 @@ fn plan_family(snapshot: &Snapshot, family: &str, plan: &mut Plan) {
     if let Some(sizes) = &snapshot.zones {
         let is_ready = |endpoint: &&mut Endpoint| endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(true));
         let mut ready: Vec<&mut Endpoint> = wanted.values_mut().flat_map(|(_, endpoints)| endpoints).filter(is_ready).collect();
-        ready.order_by(|one, other| one.addresses.cmp(&other.addresses));
+        ready.sort_by(|one, other| one.addresses.cmp(&other.addresses));
         if let Err(why) = zones::hint(sizes, &mut ready) {
             plan.unshared = Some(format!("{why}, addressType: {family}"));
         }
@@ -109,9 +108,9 @@ fn fill(
         kept.push((slice, stay, changed));
     }
     let mut left: Vec<Endpoint> = wanted.into_values().collect();
-    left.order_by_cached_key(identity);
+    left.sort_by_cached_key(identity);
     // Slices that change anyway, the fullest first.
-    kept.order_by_key(|(slice, stay, _)| (usize::MAX - stay.len(), slice.metadata.name.clone()));
+    kept.sort_by_key(|(slice, stay, _)| (usize::MAX - stay.len(), slice.metadata.name.clone()));
     for (_, stay, _) in kept.iter_mut().filter(|(_, _, changed)| *changed) {
         stay.extend(left.drain(..left.len().min(max.saturating_sub(stay.len()))));
     }

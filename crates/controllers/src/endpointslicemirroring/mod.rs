@@ -7,13 +7,12 @@ use std::sync::Arc;
 use api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use api::meta::v1::ObjectMeta;
-use base::Order;
 use client::{Api, Client, Informer, ObjectKey, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result};
-use crate::written::{LOOK_AGAIN, Written};
 
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
@@ -30,7 +29,7 @@ pub struct EndpointSliceMirroring {
     endpoints: Informer<Endpoints>,
     slices: Informer<EndpointSlice>,
     client: Client,
-    written: Written,
+    written: Expectations,
     max_per_slice: usize,
 }
 
@@ -53,7 +52,7 @@ fn is_mirrored(service: Option<&Service>, endpoints: &Endpoints) -> bool {
 fn plan(endpoints: &Endpoints, existing: &[Arc<EndpointSlice>], max: usize) -> Plan {
     let wanted = endpoints.subsets.iter().flatten().flat_map(|subset| slices(endpoints, subset, max));
     let mut left: Vec<&Arc<EndpointSlice>> = existing.iter().collect();
-    left.order_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+    left.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     let mut missing = Vec::new();
     for slice in wanted {
         let same = |known: &&Arc<EndpointSlice>| {
@@ -164,7 +163,7 @@ impl EndpointSliceMirroring {
             endpoints: context.informer(),
             slices,
             client: context.client("endpointslicemirroring-controller"),
-            written: Written::default(),
+            written: Expectations::default(),
             max_per_slice,
         }
     }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use api::autoscaling::v1::Scale;
 use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use api::selector::Selector;
-use base::Order;
 use client::known::KnownPod;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use codec::Codec;
@@ -25,8 +24,8 @@ pub use self::plan::Settings;
 use self::plan::{Course, Plan, Rescale, Snapshot};
 use crate::common::{discovery, status};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Next, Result, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "horizontal-pod-autoscaler";
 /// Somebody else may change the target at the same time.
@@ -46,7 +45,7 @@ pub struct HorizontalPodAutoscaling {
     client: Client,
     recorder: Recorder,
     settings: Settings,
-    own: Written,
+    own: Expectations,
     known: Mutex<HashMap<ObjectKey, Known>>,
 }
 
@@ -66,7 +65,7 @@ impl HorizontalPodAutoscaling {
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
             settings,
-            own: Written::default(),
+            own: Expectations::default(),
             known: Mutex::default(),
         }
     }
@@ -120,7 +119,7 @@ impl HorizontalPodAutoscaling {
         let has_any = |selector: &Selector| pods.iter().any(|pod| selector.matches_opt(pod.metadata.labels.as_ref()));
         let owners = known.iter().filter(|(other, known)| other.namespace == key.namespace && known.selector.as_ref().is_some_and(has_any));
         let mut owners: Vec<String> = owners.map(|(other, _)| other.to_string()).collect();
-        owners.order();
+        owners.sort();
         owners
     }
 

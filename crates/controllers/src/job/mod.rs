@@ -35,8 +35,8 @@ use crate::common::batch;
 use crate::common::children::{self, BY_CONTROLLER, by_controller};
 use crate::common::owners::{self, Claim};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 pub use self::view::{finished, is_finished};
 
@@ -65,8 +65,8 @@ pub struct JobController {
     client: Client,
     recorder: Recorder,
     /// Writes to pods, and to the job's own status.
-    written: Written,
-    own: Written,
+    written: Expectations,
+    own: Expectations,
     backoffs: Mutex<HashMap<ObjectKey, Backoff>>,
     /// With the feature gate WorkloadWithJob.
     groups: Option<Groups>,
@@ -83,8 +83,8 @@ impl JobController {
             pods,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            written: Written::default(),
-            own: Written::default(),
+            written: Expectations::default(),
+            own: Expectations::default(),
             backoffs: Mutex::default(),
         }
     }

@@ -13,11 +13,11 @@ use kube::api::{DeleteParams, PostParams};
 use prometheus_client::registry::Registry;
 
 use crate::frame::{Controller, Error, Metrics, Next, Result, run};
-use plan::{Place, Removal};
+use plan::{Location, Removal};
 
 /// A key with a namespace is a claim, one without is a volume.
 pub struct LocalPath {
-    place: Place,
+    place: Location,
     claims: Informer<PersistentVolumeClaim>,
     volumes: Informer<PersistentVolume>,
     classes: Informer<StorageClass>,
@@ -30,7 +30,7 @@ impl LocalPath {
     pub fn start(client: Client, node: &str, folder: PathBuf, tasks: &Tasks) {
         let informers = Informers::new(client.clone(), tasks.clone());
         let provisioner = Self {
-            place: Place { node: node.into(), folder },
+            place: Location { node: node.into(), folder },
             claims: informers.of(),
             volumes: informers.of(),
             classes: informers.of(),

@@ -15,14 +15,14 @@ const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Where volumes are made.
-pub struct Place {
+pub struct Location {
     pub node: String,
     pub folder: PathBuf,
 }
 
 /// Whether the claim waits for a volume on this node. The binder names the provisioner, the scheduler the node; where the class does not wait for a pod, any
 /// node will do.
-pub fn is_ours(claim: &PersistentVolumeClaim, place: &Place) -> bool {
+pub fn is_ours(claim: &PersistentVolumeClaim, place: &Location) -> bool {
     volume_name(claim).is_none()
         && claim.metadata.deletion_timestamp.is_none()
         && annotation(&claim.metadata, PROVISIONER) == Some(NAME)
@@ -30,7 +30,7 @@ pub fn is_ours(claim: &PersistentVolumeClaim, place: &Place) -> bool {
 }
 
 /// The claim's volume; the error is for people. All access modes will do: every pod that mounts it must come to this node.
-pub fn volume(claim: &PersistentVolumeClaim, class: Option<&StorageClass>, place: &Place) -> Result<PersistentVolume, String> {
+pub fn volume(claim: &PersistentVolumeClaim, class: Option<&StorageClass>, place: &Location) -> Result<PersistentVolume, String> {
     let class = class.ok_or("failed to get target node: the claim's StorageClass does not exist")?;
     let wanted = spec(claim);
     let refused = |cause: &str| format!("failed to provision volume with StorageClass {:?}: {cause}", class_name(class));
@@ -67,7 +67,7 @@ fn class_name(class: &StorageClass) -> &str {
 }
 
 /// The folder of a volume that this provisioner made on this node, and of no other one.
-pub fn folder(volume: &PersistentVolume, place: &Place) -> Option<PathBuf> {
+pub fn folder(volume: &PersistentVolume, place: &Location) -> Option<PathBuf> {
     let spec = volume_spec(volume);
     let terms = spec.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms.iter();
     let here = terms
@@ -87,7 +87,7 @@ pub enum Removal {
 }
 
 /// How the volume ends, if it is time for that.
-pub fn removal(volume: &PersistentVolume, place: &Place) -> Option<Removal> {
+pub fn removal(volume: &PersistentVolume, place: &Location) -> Option<Removal> {
     let folder = folder(volume, place)?;
     let delete = volume_spec(volume).persistent_volume_reclaim_policy.as_deref() == Some("Delete");
     let deleting = volume.metadata.deletion_timestamp.is_some();
@@ -111,8 +111,8 @@ pub fn let_go(volume: &PersistentVolume) -> PersistentVolume {
 mod tests {
     use super::*;
 
-    fn place() -> Place {
-        Place { node: "one".into(), folder: "/data/volumes".into() }
+    fn place() -> Location {
+        Location { node: "one".into(), folder: "/data/volumes".into() }
     }
 
     fn claim(node: &str, provisioner: &str) -> PersistentVolumeClaim {
@@ -137,8 +137,8 @@ mod tests {
         assert!(is_ours(&immediate, &place()));
         let volume = volume(&claim("one", NAME), Some(&class()), &place()).expect("a volume");
         assert_eq!(folder(&volume, &place()), Some("/data/volumes/pvc-u_team_data".into()));
-        assert_eq!(folder(&volume, &Place { node: "two".into(), ..place() }), None);
-        assert_eq!(folder(&volume, &Place { folder: "/data".into(), ..place() }), None);
+        assert_eq!(folder(&volume, &Location { node: "two".into(), ..place() }), None);
+        assert_eq!(folder(&volume, &Location { folder: "/data".into(), ..place() }), None);
     }
 
     #[test]

@@ -5,7 +5,6 @@ mod plan;
 use std::time::Duration;
 
 use api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
-use base::Order;
 use client::known::KnownPod;
 use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use kube::api::{DeleteParams, ListParams, PostParams};
@@ -42,7 +41,7 @@ impl NamespaceController {
         let mut wanted: Vec<&Resource> =
             resources.iter().filter(|resource| resource.namespaced && resource.can("delete") && resource.can("list")).collect();
         // Pods first, so that nothing they use is taken from under them (KEP-5080).
-        wanted.order_by_key(|resource| !is_pods(resource));
+        wanted.sort_by_key(|resource| !is_pods(resource));
         for resource in wanted {
             if let Err(error) = self.delete_all(resource, namespace, &mut round).await {
                 round.delete_errors.push(format!("{}: {}", resource.title(), text(&error)));

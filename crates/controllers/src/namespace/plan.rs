@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use api::core::v1::{Namespace, NamespaceCondition};
 use api::meta::v1::Time;
-use base::Order;
 use jiff::Timestamp;
 
 /// What one round of deletion found.
@@ -34,7 +33,7 @@ impl Round {
             return self.discovery_error.clone();
         }
         let mut gaps: Vec<String> = self.gaps.iter().map(|gap| format!("{gap}: stale GroupVersion discovery: {gap}")).collect();
-        gaps.order();
+        gaps.sort();
         let (count, gaps) = (gaps.len(), gaps.join(", "));
         Some(format!("Discovery failed for some groups, {count} failing: unable to retrieve the complete list of server APIs: {gaps}"))
     }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::storage::v1::StorageClass;
 use api::volumes::{self, volume_name, volume_spec};
-use base::Order;
 use client::known::KnownPod;
 use client::{Api, Client, Delta, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::PostParams;
@@ -48,7 +47,7 @@ impl PersistentVolumeBinder {
         let uses = |pod: &&Arc<KnownPod>| pod.node_name().is_none() && pod.claims().any(|(name, _)| name == key.name);
         let mut waiting_pods: Vec<String> =
             self.pods.list_in(&key.namespace).iter().filter(uses).filter_map(|pod| pod.metadata.name.clone()).collect();
-        waiting_pods.order();
+        waiting_pods.sort();
         plan::for_claim(claim, &Snapshot { volumes: &self.volumes.list(), classes: &self.classes.list(), waiting_pods: &waiting_pods })
     }
 

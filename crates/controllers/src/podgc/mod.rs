@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::Node;
-use base::Order;
 use client::known::KnownPod;
 use client::{Api, Client, Informer, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -43,7 +42,7 @@ fn plan(all: &[Arc<KnownPod>], nodes: &HashMap<String, Arc<Node>>, threshold: us
     let mut plan = Plan::default();
     let mut finished: Vec<&Arc<KnownPod>> = all.iter().filter(|pod| pods::is_finished(pod)).collect();
     if threshold > 0 && finished.len() > threshold {
-        finished.order_by_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.metadata.name.clone()));
+        finished.sort_by_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.metadata.name.clone()));
         finished.truncate(finished.len() - threshold);
         plan.delete.extend(finished.into_iter().cloned());
     }

@@ -24,8 +24,8 @@ use self::standing::Standings;
 use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::{batch, pods, status, template};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 /// A kind that is a ReplicaSet in all but name. As upstream, one controller serves both.
 pub trait Set: Object<DynamicType = (), Scope = NamespaceResourceScope> + Serialize {
@@ -63,8 +63,8 @@ pub struct ReplicaSetController<K> {
     client: Client,
     recorder: Recorder,
     /// Writes to pods, and to the set's own status.
-    written: Written,
-    own: Written,
+    written: Expectations,
+    own: Expectations,
     /// Of large sets, until they have what they want.
     standings: Mutex<HashMap<ObjectKey, Standings>>,
 }
@@ -80,8 +80,8 @@ impl<K: Set> ReplicaSetController<K> {
             pods,
             client: context.client(K::SERVICE_ACCOUNT),
             recorder: context.recorder(K::SERVICE_ACCOUNT),
-            written: Written::default(),
-            own: Written::default(),
+            written: Expectations::default(),
+            own: Expectations::default(),
             standings: Mutex::default(),
         }
     }

@@ -21,8 +21,8 @@ use self::usage::Counter;
 use crate::common::discovery::{self, Metadata, Resource};
 use crate::common::{pods, status};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Next, Result};
-use crate::written::{LOOK_AGAIN, Written};
 
 /// After a correction: what was charged but not yet stored while the objects were counted is there by then.
 const COUNT_AGAIN: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ pub struct ResourceQuotaController {
     pods: Informer<KnownPod>,
     client: Client,
     counter: Counter,
-    own: Written,
+    own: Expectations,
     sync_period: Duration,
     tasks: Tasks,
     queue: Mutex<WorkQueue<ObjectKey>>,
@@ -52,7 +52,7 @@ impl ResourceQuotaController {
             pods: context.informer(),
             counter: Counter::new(client.clone()),
             client,
-            own: Written::default(),
+            own: Expectations::default(),
             sync_period,
             tasks: context.tasks.clone(),
             queue: Mutex::default(),

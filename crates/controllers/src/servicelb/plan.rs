@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use api::IntOrString;
 use api::core::v1::{Node, Service, ServicePort, ServiceSpec};
-use base::Order;
 use client::{ObjectKey, key_of};
 
 use crate::common::nodes::is_ready;
@@ -65,7 +64,7 @@ pub fn plan(
     claimants: impl Fn(&str) -> Vec<ObjectKey>,
 ) -> Vec<(Arc<Service>, Outcome)> {
     // Who has a port keeps it; then the oldest comes first.
-    services.order_by_key(|service| {
+    services.sort_by_key(|service| {
         let created = service.metadata.creation_timestamp.as_ref().map(|time| time.0);
         (present(service).is_empty(), created, key_of(&**service))
     });
@@ -130,7 +129,7 @@ fn name(node: &Node) -> String {
 fn addresses(spec: &ServiceSpec, mut usable: Vec<&Node>, local: &BTreeSet<String>) -> Outcome {
     prefer(&mut usable, is_ready);
     prefer(&mut usable, |node| local.contains(&name(node)));
-    usable.order_by_key(|node| name(node));
+    usable.sort_by_key(|node| name(node));
     let families = spec.ip_families.as_deref().unwrap_or_default();
     let is_wanted = |ip: &IpAddr| families.is_empty() || families.iter().any(|family| (family == "IPv6") == ip.is_ipv6());
     let mut addresses: Vec<IpAddr> = usable.into_iter().flat_map(internal_ips).filter(is_wanted).collect();

@@ -23,8 +23,8 @@ use crate::common::children::{self, BY_CONTROLLER, Family, by_controller};
 use crate::common::history::{self, Current};
 use crate::common::{batch, pods, status};
 use crate::context::Context;
+use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
-use crate::written::{LOOK_AGAIN, Written};
 
 const SERVICE_ACCOUNT: &str = "statefulset-controller";
 /// Where a revision keeps its hash; the pods' label has the revision's whole name.
@@ -38,10 +38,10 @@ pub struct StatefulSetController {
     client: Client,
     recorder: Recorder,
     /// Writes to pods, to revisions, to claims, and to the set's own status.
-    written: Written,
-    written_revisions: Written,
-    written_claims: Written,
-    own: Written,
+    written: Expectations,
+    written_revisions: Expectations,
+    written_claims: Expectations,
+    own: Expectations,
 }
 
 impl StatefulSetController {
@@ -57,10 +57,10 @@ impl StatefulSetController {
             claims: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            written: Written::default(),
-            written_revisions: Written::default(),
-            written_claims: Written::default(),
-            own: Written::default(),
+            written: Expectations::default(),
+            written_revisions: Expectations::default(),
+            written_claims: Expectations::default(),
+            own: Expectations::default(),
         }
     }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetStatus};
 use api::core::v1::{PersistentVolumeClaim, Pod};
-use base::Order;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
@@ -99,7 +98,7 @@ impl<'a> View<'a> {
             snapshot.pods.iter().filter_map(|pod| Some((pod::ordinal(set, pod)?, pod))).collect();
         let places = wanted.map(|ordinal| (ordinal, by_ordinal.remove(&ordinal))).collect();
         let mut surplus: Vec<_> = by_ordinal.into_iter().collect();
-        surplus.order_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
+        surplus.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         let ordered = set.spec.as_ref().and_then(|spec| spec.pod_management_policy.as_deref()) != Some("Parallel");
         let partition = rolling(set).and_then(|rolling| rolling.partition).and_then(|number| usize::try_from(number).ok()).unwrap_or(0);
         Self { snapshot, now, ordered, partition, places, surplus }

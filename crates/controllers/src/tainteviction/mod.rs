@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 
-use crate::common::doomed::{Doomed, Sight};
+use crate::common::eviction_deadlines::{EvictionDeadlines, Sight};
 use crate::common::{pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -24,7 +24,7 @@ pub struct TaintEviction {
     client: Client,
     recorder: Recorder,
     /// Pods whose tolerations are running out.
-    doomed: Doomed,
+    doomed: EvictionDeadlines,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl TaintEviction {
             nodes: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "taint-eviction-controller", ""),
-            doomed: Doomed::default(),
+            doomed: EvictionDeadlines::default(),
         }
     }
 
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(plan(&[taint("a", 9000)], &minute, ago(10), now), after(50), "a new pod on a node with an old taint");
         let both = [tolerate("a", Some(3600)), tolerate("b", Some(60))];
         let node = |taints: &[&Taint]| serde_json::from_value::<Node>(json!({"spec": {"taints": taints}})).expect("a node");
-        let (doomed, key) = (Doomed::default(), ObjectKey::new("n", "p"));
+        let (doomed, key) = (EvictionDeadlines::default(), ObjectKey::new("n", "p"));
         let seen = |taints: &[&Taint], at: Timestamp| {
             let mut sight = doomed.look(&key, at);
             let taints = dated(&node(taints), &mut sight);

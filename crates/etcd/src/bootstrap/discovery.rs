@@ -1,7 +1,6 @@
 //! The members of a new cluster by way of another cluster, where each writes itself down under a token (etcd's v3 discovery,
 //! server/etcdserver/api/v3discovery). Whoever made the token has written there how many there will be. Must never write twice for one member.
 
-use base::Order;
 use store::{KeyRange, KeyValue, Kv, KvError, PutRequest, RangeRequest, WatchRequest};
 
 use super::urls::{UrlsMap, member_id};
@@ -88,6 +87,6 @@ async fn size(kv: &EtcdKv, key: &str) -> Result<usize, DiscoveryError> {
 
 async fn list(kv: &EtcdKv, members: &str) -> Result<(Vec<KeyValue>, i64), KvError> {
     let mut found = kv.range(RangeRequest::new(KeyRange::prefix(members.to_owned()))).await?;
-    found.kvs.order_by_key(|kv| kv.create_revision);
+    found.kvs.sort_by_key(|kv| kv.create_revision);
     Ok((found.kvs, found.revision))
 }

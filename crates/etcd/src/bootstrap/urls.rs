@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::Order;
-
 use crate::options::OptionsError;
 
 /// How long names may take to resolve, and how often they are asked for (pkg/netutil).
@@ -26,7 +24,7 @@ impl UrlsMap {
             check_url(&url).map_err(|reason| wrong(format!("--initial-cluster: {reason}")))?;
             map.entry(name.trim().to_owned()).or_default().push(url);
         }
-        map.values_mut().for_each(|urls| urls.order());
+        map.values_mut().for_each(|urls| urls.sort());
         Ok(Self(map))
     }
 
@@ -129,7 +127,7 @@ pub async fn are_equal(a: &[String], b: &[String]) -> Result<(), String> {
 
 fn sorted(urls: &[String]) -> Vec<&String> {
     let mut urls: Vec<_> = urls.iter().collect();
-    urls.order();
+    urls.sort();
     urls
 }
 
@@ -141,7 +139,7 @@ async fn resolve_all(urls: &[String]) -> Result<Vec<String>, String> {
             _ => url.clone(),
         });
     }
-    resolved.order();
+    resolved.sort();
     Ok(resolved)
 }
 

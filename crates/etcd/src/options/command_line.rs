@@ -4,7 +4,6 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use base::Order;
 use clap::{Args, Command};
 
 use super::named::go_bool;
@@ -60,7 +59,7 @@ pub fn command_line(words: &[OsString], variables: impl Iterator<Item = (String,
     };
     let mut unknown = Vec::new();
     let mut variables: Vec<_> = variables.filter(|(key, value)| key.starts_with(PREFIX) && !value.is_empty()).collect();
-    variables.order();
+    variables.sort();
     let is_asked = |name: &str| is_given(name) || variables.iter().any(|(key, _)| variable(name) == *key);
     // Clients would be sent to their own machine (server/embed/config.go, ErrUnsetAdvertiseClientURLsFlag). With a file the flags do not count.
     if is_asked("listen-client-urls") && !is_asked("advertise-client-urls") && !is_asked("config-file") {

@@ -1,6 +1,5 @@
 //! etcd's configuration file: YAML with the flags' names as keys (server/embed/config.go, configYAML). Reads no other file.
 
-use base::Order;
 use clap::{Args, Command};
 use serde_json::{Map, Value};
 
@@ -46,7 +45,7 @@ pub fn parse(text: &str) -> Result<Options, String> {
     let mut options: Options = yaml::leniently(&Value::Object(known)).map_err(|error| error.to_string())?;
     options.named = named;
     options.unknown = Map::into_iter(unknown).map(|(name, _)| name).collect();
-    options.unknown.order();
+    options.unknown.sort();
     Ok(options)
 }
 

@@ -9,7 +9,6 @@ mod tls;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base::Order;
 use clap::Args;
 use serde::Deserialize;
 
@@ -315,7 +314,7 @@ impl Options {
         for url in &advertised {
             check_url(url).map_err(|reason| wrong(flag, reason))?;
         }
-        advertised.order();
+        advertised.sort();
         Ok(advertised)
     }
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::Order;
 use store::Member;
 use tonic::{Request, Response, Status};
 
@@ -63,7 +62,7 @@ fn urls(mut urls: Vec<String>) -> Result<Vec<String>, Status> {
     if urls.is_empty() || urls.iter().any(|url| check_url(url).is_err()) {
         return Err(Status::invalid_argument("etcdserver: given member URLs are invalid"));
     }
-    urls.order();
+    urls.sort();
     Ok(urls)
 }
 

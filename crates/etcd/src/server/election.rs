@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::core::Core;
-use super::line::{self, Place};
+use super::wait_queue::{self, Waiter};
 use crate::pb::v3electionpb as pb;
 
 /// Leaders that may wait for a slow observer.
@@ -33,7 +33,7 @@ impl pb::election_server::Election for ElectionService {
     async fn campaign(&self, request: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
         let engine = self.0.engine_for(&request);
         let pb::CampaignRequest { name, lease, value } = request.into_inner();
-        let mut place = Place::join(&self.0, engine, &name, lease, value).await?;
+        let mut place = Waiter::join(&self.0, engine, &name, lease, value).await?;
         place.wait_first().await?;
         let leader = pb::LeaderKey { name, key: place.key.clone(), rev: place.revision, lease: place.lease };
         Ok(Response::new(pb::CampaignResponse { header: Some(self.0.header_at(place.joined)), leader: Some(leader) }))
@@ -79,7 +79,7 @@ impl pb::election_server::Election for ElectionService {
     async fn resign(&self, request: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {
         let engine = self.0.engine_for(&request);
         let leader = named(request.into_inner().leader)?;
-        let done = line::leave(&engine, leader.key, leader.rev).await.map_err(|error| self.0.refuse_as_client(error))?;
+        let done = wait_queue::leave(&engine, leader.key, leader.rev).await.map_err(|error| self.0.refuse_as_client(error))?;
         Ok(Response::new(pb::ResignResponse { header: Some(self.0.header_at(done.revision)) }))
     }
 }
@@ -89,7 +89,7 @@ async fn first(engine: &Engine, name: &Bytes) -> Result<(Option<KeyValue>, Revis
     let request = RangeRequest {
         sort_target: SortTarget::CreateRevision,
         sort_order: SortOrder::Ascend,
-        ..RangeRequest::new(KeyRange::prefix(line::prefix(name))).limit(1)
+        ..RangeRequest::new(KeyRange::prefix(wait_queue::prefix(name))).limit(1)
     };
     let found = engine.range(request).await?;
     Ok((found.kvs.into_iter().next(), found.revision))
@@ -105,7 +105,7 @@ async fn observe(
     loop {
         let (leader, revision) = first(engine, name).await?;
         let Some(leader) = leader else {
-            let joining = WatchRequest { no_delete: true, ..WatchRequest::new(KeyRange::prefix(line::prefix(name)), revision + 1) };
+            let joining = WatchRequest { no_delete: true, ..WatchRequest::new(KeyRange::prefix(wait_queue::prefix(name)), revision + 1) };
             let mut watch = engine.watch(joining).await?;
             while watch.next().await?.events.is_empty() {}
             continue;

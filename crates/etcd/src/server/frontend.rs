@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Lanes, Tasks};
+use base::{CoreRuntimes, Tasks};
 use store::{Engine, Member};
 
 use super::core::Core;
@@ -21,7 +21,7 @@ use crate::options::{Options, urls};
 pub struct Frontend {
     router: Router,
     options: Options,
-    lanes: Lanes,
+    lanes: CoreRuntimes,
     tasks: Tasks,
 }
 
@@ -50,7 +50,7 @@ impl Frontend {
             tasks: tasks.child(),
         });
         let router = Router::new(core, options.max_concurrent_streams, &options.web);
-        let lanes = Lanes::new("etcd-frontend", tasks).map_err(Error::Threads)?;
+        let lanes = CoreRuntimes::new("etcd-frontend", tasks).map_err(Error::Threads)?;
         Ok(Self { router, options: options.clone(), lanes, tasks: tasks.clone() })
     }
 

@@ -6,7 +6,7 @@ use tonic::body::Body;
 
 use super::alarms;
 use super::core::Core;
-use super::metrics::{self, Format};
+use super::metrics;
 use crate::{ETCD_VERSION, cluster_version, pb};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -74,14 +74,10 @@ pub async fn serve<B>(core: &Core, request: &Request<B>) -> Response<Body> {
             let body = format!("{{\"etcdserver\":\"{ETCD_VERSION}\",\"etcdcluster\":\"{}\"}}", cluster_version());
             answer(StatusCode::OK, "application/json", body)
         }
-        "/metrics" => {
-            let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-            let format = Format::accepted(accept);
-            match metrics::page(core, format).await {
-                Ok(body) => answer(StatusCode::OK, format.content_type(), body),
-                Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
-            }
-        }
+        "/metrics" => match metrics::page(core).await {
+            Ok(body) => answer(StatusCode::OK, base::scrape::CONTENT_TYPE, body),
+            Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
+        },
         _ => {
             let excluded = |check: &&Check| !values(query, "exclude").any(|name| name == check.name());
             let checks: Vec<_> = match name {

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Boxed, Lanes};
+use base::{Boxed, CoreRuntimes};
 use connections::{Connection, Pool, TrackedBody, TrackedStream};
 use futures::FutureExt;
 use http::{Request, Response, header};
@@ -95,7 +95,7 @@ impl Socket {
     }
 
     /// Takes connections until the tasks stop.
-    pub async fn serve(self, lanes: Lanes, handler: Arc<dyn Handler>) {
+    pub async fn serve(self, lanes: CoreRuntimes, handler: Arc<dyn Handler>) {
         let mut reload = tokio::time::interval(RELOAD_EVERY);
         loop {
             let taken = tokio::select! {
@@ -118,7 +118,7 @@ impl Socket {
     }
 
     /// Serves a connection on the next lane.
-    fn begin(&self, (taken, slot): (Taken, Connection), lanes: &Lanes, handler: &Arc<dyn Handler>) -> std::io::Result<()> {
+    fn begin(&self, (taken, slot): (Taken, Connection), lanes: &CoreRuntimes, handler: &Arc<dyn Handler>) -> std::io::Result<()> {
         let _lane = lanes.enter();
         let stream = taken.settle()?;
         let (tls, handler, keepalive) = (self.tls.clone(), handler.clone(), self.keepalive);

@@ -7,7 +7,7 @@ use store::{KeyRange, Kv};
 use tonic::{Request, Response, Status};
 
 use super::core::Core;
-use super::line::Place;
+use super::wait_queue::Waiter;
 use crate::pb::v3lockpb as pb;
 
 pub struct LockService(pub Arc<Core>);
@@ -17,7 +17,7 @@ impl pb::lock_server::Lock for LockService {
     async fn lock(&self, request: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
         let engine = self.0.engine_for(&request);
         let pb::LockRequest { name, lease } = request.into_inner();
-        let mut place = Place::join(&self.0, engine, &name, lease, Bytes::new()).await?;
+        let mut place = Waiter::join(&self.0, engine, &name, lease, Bytes::new()).await?;
         let revision = place.wait_first().await?;
         Ok(Response::new(pb::LockResponse { header: Some(self.0.header_at(revision)), key: place.key.clone() }))
     }

@@ -17,7 +17,6 @@ mod in_task;
 mod kv;
 mod leader;
 mod lease;
-mod line;
 pub(crate) mod listener;
 mod lock;
 mod maintenance;
@@ -25,6 +24,7 @@ pub(crate) mod metrics;
 mod rows;
 mod tls;
 mod unary;
+mod wait_queue;
 pub(crate) mod wal_dir;
 mod watch;
 
@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Lanes;
+use base::CoreRuntimes;
 use store::{Engine, KvError, Member, Role, Transport};
 use tokio_rustls::TlsConnector;
 
@@ -97,7 +97,7 @@ pub struct Server {
     others: Vec<(Socket, Serves)>,
     peer_urls: Vec<String>,
     peers: Arc<Peers>,
-    lanes: Lanes,
+    lanes: CoreRuntimes,
     /// The network between members outlives the stop: a leader hands over first.
     net: base::Tasks,
     published: (String, Vec<String>),
@@ -148,7 +148,7 @@ impl Server {
             }
         }
         let handler = PeerHandler::new(net);
-        let lanes = Lanes::new("etcd-lane", net).map_err(Error::Threads)?;
+        let lanes = CoreRuntimes::new("etcd-lane", net).map_err(Error::Threads)?;
         let mut peer_urls = Vec::new();
         for socket in binding.bind("listen-peer-urls", &options.listen_peer_urls, peer_tls.as_ref()).await? {
             tracing::info!(url = socket.url, "serving peers");

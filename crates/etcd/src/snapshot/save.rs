@@ -3,7 +3,6 @@
 
 use std::io::{self, Write};
 
-use base::Order;
 use bbolt::{Layout, Tree, Writer};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -58,7 +57,7 @@ fn write_pages<W: Write>(out: W, snapshot: &mut SnapshotReader, cluster: &Cluste
         }
         buckets.push((name, writer.end(tree)?));
     }
-    buckets.order_by_key(|(name, _)| *name);
+    buckets.sort_by_key(|(name, _)| *name);
     let mut root = Tree::default();
     for (name, bucket) in buckets {
         writer.put_bucket(&mut root, Bytes::from_static(name), bucket)?;
@@ -70,17 +69,17 @@ fn small_buckets(snapshot: &SnapshotReader, cluster: &Cluster) -> Result<Vec<(&'
     // In the order of their keys, negative ids last.
     let mut leases: Entries =
         snapshot.leases().iter().map(|lease| (Lease::key(lease.id), Lease::of(lease).encode_to_vec().into())).collect();
-    leases.order();
+    leases.sort();
     let mut members = Entries::new();
     for member in &cluster.members {
         members.push((schema::member_key(member.id), serde_json::to_vec(&MemberRecord::from(member))?.into()));
     }
-    members.order();
+    members.sort();
     let section = |wanted: &str| snapshot.extras().iter().find(|(name, _)| name == wanted).map(|(_, section)| section);
     let auth = Buckets::of(&section(AUTH_SECTION).map(|section| AuthRecord::from_bytes(section)).transpose()?.unwrap_or_default());
     let alarms = section(ALARMS_SECTION).map(|section| Alarms::from_bytes(section)).transpose()?.unwrap_or_default();
     let mut alarms: Entries = alarms.0.iter().map(|alarm| (schema::alarm_key(*alarm), Bytes::new())).collect();
-    alarms.order();
+    alarms.sort();
     Ok(vec![
         (schema::LEASE, leases),
         (schema::META, meta(snapshot, cluster)?),
@@ -107,6 +106,6 @@ fn meta(snapshot: &SnapshotReader, cluster: &Cluster) -> Result<Entries, Snapsho
         entries.push((schema::SCHEDULED_COMPACT, revision.clone()));
         entries.push((schema::FINISHED_COMPACT, revision));
     }
-    entries.order();
+    entries.sort();
     Ok(entries.into_iter().map(|(key, value)| (Bytes::from_static(key), value)).collect())
 }

@@ -41,7 +41,7 @@ async fn health_version_metrics() {
     }
     assert!(!metrics.contains("etcd_disk_wal_fsync_duration_seconds_count 0\n"), "the put was synced");
     let open = run("curl", &["-si", "-H", "Accept: application/openmetrics-text", &format!("{}/metrics", etcd.endpoint)], &[], None).await;
-    assert!(open.contains("application/openmetrics-text") && open.contains("# TYPE etcd_mvcc_put counter\n") && open.ends_with("# EOF\n"));
+    assert!(open.contains("text/plain; version=0.0.4") && open.contains("# TYPE etcd_mvcc_put_total counter\n"), "as etcd does");
     etcd.stop().await;
 }
 

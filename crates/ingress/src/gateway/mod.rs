@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use base::Order;
 use base::Tasks;
 use client::{Api, Client, Informer};
 use kube::api::PostParams;
@@ -135,14 +134,14 @@ impl Objects {
         let classes: Vec<_> = classes.into_iter().filter(|class| class.spec.controller_name == CONTROLLER).collect();
         let mut gateways: Vec<Object<types::GatewaySpec>> = objects(&self.gateways);
         gateways.retain(|gateway| classes.iter().any(|class| class.name() == gateway.spec.gateway_class_name));
-        gateways.order_by_cached_key(|gateway| crate::routes::age(&gateway.meta));
+        gateways.sort_by_cached_key(|gateway| crate::routes::age(&gateway.meta));
         let wanted: BTreeMap<Gate, Traffic> = ports(&gateways);
         let refused = doors.set(&wanted).await;
         let routes = self.routes().into_iter().flat_map(|(kind, informer)| objects(informer).into_iter().map(move |route| (kind, route)));
         let mut routes: Vec<(&str, Object<types::RouteSpec>)> = routes.collect();
-        routes.order_by_cached_key(|(_, route)| crate::routes::age(&route.meta));
+        routes.sort_by_cached_key(|(_, route)| crate::routes::age(&route.meta));
         let mut tls_policies = objects(&self.tls_policies);
-        tls_policies.order_by_cached_key(|policy: &Object<types::TlsPolicySpec>| crate::routes::age(&policy.meta));
+        tls_policies.sort_by_cached_key(|policy: &Object<types::TlsPolicySpec>| crate::routes::age(&policy.meta));
         Some(World {
             owners: Arc::default(),
             classes,

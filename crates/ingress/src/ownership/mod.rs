@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use api::core::v1::ObjectReference;
 use api::meta::v1::ObjectMeta;
 use api::networking::v1::Ingress;
-use base::Order;
 use hashbrown::{HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +109,7 @@ impl Owners {
         claimants.retain(|claimant| !claimant.claim.host.is_empty());
         claimants.iter_mut().for_each(|claimant| claimant.claim.port = owners.scope(claimant.claim.port));
         let ranks: HashMap<_, _> = previous.iter().enumerate().rev().map(|(rank, claim)| (claim.key(), rank)).collect();
-        claimants.order_by_cached_key(|claimant| (ranks.get(&claimant.claim.key()).copied().unwrap_or(usize::MAX), claimant.age.clone()));
+        claimants.sort_by_cached_key(|claimant| (ranks.get(&claimant.claim.key()).copied().unwrap_or(usize::MAX), claimant.age.clone()));
         let conflicts = claimants.into_iter().filter_map(|claimant| owners.grant(claimant)).collect();
         let mut seen = HashSet::new();
         owners.granted.retain(|claim| seen.insert(claim.clone()));

@@ -1,7 +1,6 @@
 //! Sets of fields as objects list them: the JSON that FieldsV1 is. A node with nothing below is a member; one with fields below is a member if it also
 //! holds `.`. A write changes few fields of large sets, so these stay text, of which only the paths that change are read.
 
-use base::Order;
 use codec::Cursor;
 use codec::text::{comma, write_escaped, write_name};
 
@@ -96,7 +95,7 @@ fn change(out: &mut String, text: &str, minus: (bool, &Set), plus: (bool, &Set))
     let mut listed = Vec::new();
     let was_member = node(&mut Cursor::new(text), |from, key| from.jump().map(|below| listed.push((key, below))))?;
     // Upstream has an order of its own.
-    listed.order_by(|(a, _), (b, _)| Element::split(a).cmp(&Element::split(b)));
+    listed.sort_by(|(a, _), (b, _)| Element::split(a).cmp(&Element::split(b)));
     let is_member = was_member && !minus.0 || plus.0;
     let start = out.len();
     out.push_str(if is_member { r#"{".":{}"# } else { "{" });

@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
-use base::Order;
 use codec::Cursor;
 use codec::text::{comma, write_name, write_text};
 use serde_json::Value;
@@ -142,7 +141,7 @@ fn decode_entry<'j>(from: &mut Cursor<'j>) -> Option<Manager<'j>> {
 /// The list as objects carry it: without empty entries, sorted as upstream. None: nobody owns anything.
 pub fn encode(mut managers: Vec<Manager<'_>>) -> Option<Owners> {
     managers.retain(|manager| !listed::is_empty(&manager.fields));
-    managers.order_by(|a, b| {
+    managers.sort_by(|a, b| {
         (a.operation, &a.time, &a.name, &a.api_version, &a.subresource).cmp(&(
             b.operation,
             &b.time,
@@ -183,7 +182,7 @@ pub fn cap(managers: &mut Vec<Manager<'_>>) {
     if count <= MAX_UPDATE_MANAGERS {
         return;
     }
-    updates.order_by(|&a, &b| (&managers[a].time, &managers[a].name).cmp(&(&managers[b].time, &managers[b].name)));
+    updates.sort_by(|&a, &b| (&managers[a].time, &managers[a].name).cmp(&(&managers[b].time, &managers[b].name)));
     let mut buckets: Vec<usize> = Vec::new();
     let mut gone = Vec::new();
     for at in updates {

@@ -9,7 +9,6 @@ mod walk;
 
 use api::meta::v1::StatusCause;
 use api::status::{Reason, StatusError};
-use base::Order;
 use codec::Part as _;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
@@ -371,7 +370,7 @@ fn conflicts(entries: &[Manager<'_>], changed: &Set) -> Vec<Conflict> {
         let paths = entry.set().intersection(changed).paths();
         found.extend(paths.into_iter().map(|path| Conflict { manager: manager.clone(), path }));
     }
-    found.order_by(|a, b| (&a.manager, &a.path).cmp(&(&b.manager, &b.path)));
+    found.sort_by(|a, b| (&a.manager, &a.path).cmp(&(&b.manager, &b.path)));
     found
 }
 

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 
-use base::Order;
 use serde_json::{Map, Value};
 
 /// One step of a path: `f:NAME`, `k:{"name":"a"}`, `v:"a"`, `i:0`. They sort as these texts do.
@@ -90,7 +89,7 @@ impl Set {
     /// Of nodes in any order; of two with one element the first stays.
     pub fn of(mut nodes: Vec<Node>) -> Self {
         nodes.retain(Node::is_left);
-        nodes.order_by(|a, b| a.element.cmp(&b.element));
+        nodes.sort_by(|a, b| a.element.cmp(&b.element));
         nodes.dedup_by(|a, b| a.element == b.element);
         Self(nodes)
     }
@@ -143,7 +142,7 @@ impl Set {
         }
         if !new.is_empty() {
             self.0.append(&mut new);
-            self.0.order_by(|a, b| a.element.cmp(&b.element));
+            self.0.sort_by(|a, b| a.element.cmp(&b.element));
         }
     }
 

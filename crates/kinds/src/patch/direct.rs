@@ -9,7 +9,7 @@ use codec::{Cursor, Fields, List, Map, Slot};
 use serde_json::Value;
 
 use self::keyed::Keyed;
-use super::strategic::{self, Place, SET_ORDER};
+use super::strategic::{self, MergePoint, SET_ORDER};
 use crate::check::STRICT;
 use crate::facts::{Shape, Special};
 use crate::row::Object;
@@ -158,7 +158,7 @@ impl Merging {
             patch.insert([prefix, field.name].concat(), from.value()?);
         }
         let now = now.to_value(field.shape).map(|now| (field.name.to_owned(), now));
-        let merged = strategic::merge_map(now.into_iter().collect(), patch, Place::root(shape)).ok()?;
+        let merged = strategic::merge_map(now.into_iter().collect(), patch, MergePoint::root(shape)).ok()?;
         let part = own.field_mut(list.at)?;
         part.clear();
         match merged.get(field.name) {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 pub use direct::{Patched, directly};
 pub use operations::json_patch;
-pub use strategic::{DELETE_ITEMS, DIRECTIVE, Place, RETAIN_KEYS, SET_ORDER, strategic_merge};
+pub use strategic::{DELETE_ITEMS, DIRECTIVE, MergePoint, RETAIN_KEYS, SET_ORDER, strategic_merge};
 
 /// A JSON patch has at most so many operations, as upstream.
 const MAX_JSON_PATCH_OPERATIONS: usize = 10_000;

@@ -1,7 +1,6 @@
 //! Strategic merge patch: lists merge by key or as sets where the type says so, and directives (`$patch`, `$retainKeys`, `$setElementOrder/`,
 //! `$deleteFromPrimitiveList/`) say what a merge cannot (apimachinery/pkg/util/strategicpatch/patch.go).
 
-use base::Order;
 use hashbrown::{HashMap, HashSet};
 use serde_json::{Map, Value};
 
@@ -21,7 +20,7 @@ type Result<T> = std::result::Result<T, PatchError>;
 
 /// Applies `patch` to `current`, an object of the built-in type `schema` (`io.k8s.api.core.v1.Pod`).
 pub fn strategic_merge(current: &Value, patch: &Value, schema: &str) -> Result<Value> {
-    let place = Place::of(schema).ok_or_else(|| bad("strategic merge patch is not supported for this kind"))?;
+    let place = MergePoint::of(schema).ok_or_else(|| bad("strategic merge patch is not supported for this kind"))?;
     match (current, patch) {
         (Value::Object(current), Value::Object(patch)) => Ok(Value::Object(merge_map(current.clone(), patch.clone(), place)?)),
         _ => Err(bad("invalid JSON document")),
@@ -38,14 +37,14 @@ fn mismatched_list() -> PatchError {
 
 /// Where a merge is: the type there, the strategy and merge key of its field. Whoever makes a patch walks the same places.
 #[derive(Clone, Copy)]
-pub struct Place {
+pub struct MergePoint {
     shape: Option<Shape>,
     pub strategy: Strategy,
     pub merge_key: Option<&'static str>,
     depth: usize,
 }
 
-impl Place {
+impl MergePoint {
     /// An object of the built-in type `schema` (`io.k8s.api.core.v1.Pod`).
     pub fn of(schema: &str) -> Option<Self> {
         facts::id_of(schema).map(|id| Self::root(Shape::Type(id)))
@@ -84,7 +83,7 @@ impl Place {
     }
 }
 
-pub(super) fn merge_map(mut original: Object, mut patch: Object, place: Place) -> Result<Object> {
+pub(super) fn merge_map(mut original: Object, mut patch: Object, place: MergePoint) -> Result<Object> {
     if place.depth > MAX_DEPTH {
         return Err(bad("the patch nests too deeply"));
     }
@@ -113,7 +112,7 @@ fn unknown_directive(directive: &Value, mut map: Object) -> PatchError {
     bad(format!("unknown patch type: {} in map: {}", go_text(directive), go_text(&Value::Object(map))))
 }
 
-fn merge_field(original: &mut Object, key: String, patch: Value, place: Place) -> Result<()> {
+fn merge_field(original: &mut Object, key: String, patch: Value, place: MergePoint) -> Result<()> {
     if patch.is_null() {
         original.remove(&key);
         return Ok(());
@@ -149,7 +148,7 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<()> {
     Ok(())
 }
 
-fn delete_items(original: &mut Object, list: &str, items: Value, place: Place) -> Result<()> {
+fn delete_items(original: &mut Object, list: &str, items: Value, place: MergePoint) -> Result<()> {
     if items.is_null() {
         original.remove(list);
         return Ok(());
@@ -166,7 +165,7 @@ fn delete_items(original: &mut Object, list: &str, items: Value, place: Place) -
 }
 
 /// `$setElementOrder/x` together with the patch of `x`; both are taken out of the patch.
-fn apply_orders(original: &mut Object, patch: &mut Object, place: Place) -> Result<()> {
+fn apply_orders(original: &mut Object, patch: &mut Object, place: MergePoint) -> Result<()> {
     let names: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ORDER)).cloned().collect();
     for directive in names {
         let Some(Value::Array(order)) = patch.remove(&directive) else {
@@ -247,7 +246,7 @@ fn no_merge_key(map: &Object, key: &str) -> PatchError {
     bad(format!("map: {} does not contain declared merge key: {key}", go_text(&Value::Object(map.clone()))))
 }
 
-fn merge_list(original: Vec<Value>, patch: Vec<Value>, place: Place) -> Result<Vec<Value>> {
+fn merge_list(original: Vec<Value>, patch: Vec<Value>, place: MergePoint) -> Result<Vec<Value>> {
     if original.is_empty() && patch.is_empty() {
         return Ok(original);
     }
@@ -359,8 +358,8 @@ fn in_order(merged: Vec<Value>, order: &[Value], server: &[Value], key: Option<&
             None => kept.push((server_rank.unwrap_or(usize::MAX), server_rank, item)),
         }
     }
-    patched.order_by_key(|(rank, ..)| *rank);
-    kept.order_by_key(|(rank, ..)| *rank);
+    patched.sort_by_key(|(rank, ..)| *rank);
+    kept.sort_by_key(|(rank, ..)| *rank);
     let mut sorted = Vec::with_capacity(patched.len() + kept.len());
     let (mut kept, mut patched) = (kept.into_iter().peekable(), patched.into_iter().peekable());
     while let (Some(left), Some(right)) = (kept.peek(), patched.peek()) {

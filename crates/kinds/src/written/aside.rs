@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use base::Order;
 use codec::Cursor;
 use codec::text::write_key;
 
@@ -35,7 +34,7 @@ impl Narrow {
         let mut object = Split::of(changed)?;
         object.fields.retain(|(name, _)| self.0.contains(&&**name));
         object.fields.extend(Split::of(stored)?.fields.into_iter().filter(|(name, _)| !self.0.contains(&&**name)));
-        object.fields.order_by(|one, other| one.0.cmp(&other.0));
+        object.fields.sort_by(|one, other| one.0.cmp(&other.0));
         Some(object.joined())
     }
 }

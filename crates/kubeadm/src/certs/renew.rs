@@ -2,7 +2,6 @@
 //! (cmd/kubeadm/app/phases/certs/renewal).
 
 use anyhow::{Context, Result};
-use base::Order;
 use pki::{Certificate, Kubeconfig, Leaf, files};
 use serde_json::{Value, json};
 
@@ -12,7 +11,7 @@ use crate::root::{Root, conf};
 use crate::settings::Settings;
 use crate::text::{short_duration, table};
 
-enum Place {
+enum Location {
     File(&'static Signed),
     Config(&'static kubeconfigs::Config),
 }
@@ -22,7 +21,7 @@ pub struct Renewable {
     pub name: String,
     pub about: &'static str,
     pub ca: Ca,
-    place: Place,
+    place: Location,
 }
 
 /// In the order of their names.
@@ -30,15 +29,16 @@ pub fn all(settings: &Settings) -> Vec<Renewable> {
     const FILES: &[Signed] = &SIGNED;
     const CONFIGS: &[kubeconfigs::Config] = &[ADMIN, CONTROLLER_MANAGER, SCHEDULER, SUPER_ADMIN];
     let files = FILES.iter().filter(|signed| settings.has_local_etcd() || signed.ca != super::ETCD_CA);
-    let files = files.map(|signed| Renewable { name: signed.name.into(), about: signed.about, ca: signed.ca, place: Place::File(signed) });
+    let files =
+        files.map(|signed| Renewable { name: signed.name.into(), about: signed.about, ca: signed.ca, place: Location::File(signed) });
     let configs = CONFIGS.iter().map(|config| Renewable {
         name: format!("{}.conf", config.name),
         about: config.about,
         ca: CA,
-        place: Place::Config(config),
+        place: Location::Config(config),
     });
     let mut all: Vec<Renewable> = files.chain(configs).collect();
-    all.order_by(|a, b| a.name.cmp(&b.name));
+    all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
@@ -46,11 +46,11 @@ impl Renewable {
     /// `None` where there is none.
     pub fn certificate(&self, root: &Root, settings: &Settings) -> Result<Option<Certificate>> {
         match self.place {
-            Place::File(signed) => {
+            Location::File(signed) => {
                 let path = format!("{}.crt", settings.pki(signed.stem));
                 root.read(&path)?.map(|pem| Certificate::from_pem(&pem).with_context(|| path)).transpose()
             }
-            Place::Config(config) => Ok(Kubeconfig::read(&root.conf(config.name))?.as_ref().and_then(kubeconfigs::certificate)),
+            Location::Config(config) => Ok(Kubeconfig::read(&root.conf(config.name))?.as_ref().and_then(kubeconfigs::certificate)),
         }
     }
 
@@ -63,7 +63,7 @@ impl Renewable {
         let lifetime = seconds(settings.cluster.certificate_validity_period)?;
         let now = base::clock::now();
         match self.place {
-            Place::File(signed) => {
+            Location::File(signed) => {
                 let made_as = (signed.leaf)(settings)?;
                 let leaf = Leaf {
                     common_name: current.common_name.clone(),
@@ -77,7 +77,7 @@ impl Renewable {
                 root.write(format!("{stem}.key"), &key.to_pem(), files::KEY_MODE)?;
                 root.write(format!("{stem}.crt"), &pem, files::CERTIFICATE_MODE)?;
             }
-            Place::Config(config) => {
+            Location::Config(config) => {
                 let path = conf(config.name);
                 let old = Kubeconfig::read(&root.at(&path))?.with_context(|| format!("{path} is gone"))?;
                 let (cluster, user) = old.current().with_context(|| format!("{path}: the current context is missing or incomplete"))?;

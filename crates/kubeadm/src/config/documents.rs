@@ -4,11 +4,10 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use base::Order;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::ancient;
+use super::legacy;
 use super::types::{ClusterConfiguration, InitConfiguration, JoinConfiguration, ResetConfiguration, Span, UpgradeConfiguration};
 
 pub const GROUP: &str = "kubeadm.k8s.io";
@@ -125,18 +124,18 @@ impl Documents {
         if (version, kind) == PROXY {
             return once(&mut self.proxy, value);
         }
-        let is_ancient = ancient::VERSIONS.contains(&version);
+        let is_ancient = legacy::VERSIONS.contains(&version);
         if is_ancient {
             ensure!(
                 self.is_migration,
                 "this version is read by `kubeadm config migrate` only. Convert the file: kubeadm config migrate --old-config FILE --new-config NEW"
             );
-            if !ancient::bring_forward(kind, &mut value, &mut self.notes) {
+            if !legacy::bring_forward(kind, &mut value, &mut self.notes) {
                 return Ok(());
             }
         }
         if self.is_migration {
-            ancient::to_own_version(&mut value, &mut self.notes);
+            legacy::to_own_version(&mut value, &mut self.notes);
         }
         match version {
             VERSION => {}
@@ -270,7 +269,7 @@ fn upgrade(kind: &str, value: &mut Value) -> Result<Option<Value>> {
 fn as_list(args: &Value) -> Result<Value> {
     let fields = args.as_object().context("v1beta3 has a map of flags here")?;
     let mut list: Vec<(&String, &Value)> = fields.iter().collect();
-    list.order_by_key(|(name, _)| *name);
+    list.sort_by_key(|(name, _)| *name);
     Ok(list.into_iter().map(|(name, value)| json!({ "name": name, "value": value })).collect())
 }
 

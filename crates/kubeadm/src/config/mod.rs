@@ -1,14 +1,13 @@
 //! What `init` and `join` are told, from files and flags: reading, defaults, checks, printing.
 
-mod ancient;
 pub mod command;
 pub mod defaults;
 pub mod documents;
+mod legacy;
 pub mod types;
 pub mod validate;
 
 use anyhow::Result;
-use base::Order;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -57,7 +56,7 @@ fn tidy(value: Value) -> Value {
     fields.retain(|(key, value)| {
         !is_empty(value) || ALWAYS.contains(&key.as_str()) || (TOLD.contains(&key.as_str()) && !value.is_null()) || key == "taints"
     });
-    fields.order_by(|a, b| a.0.cmp(&b.0));
+    fields.sort_by(|a, b| a.0.cmp(&b.0));
     Value::Object(Map::from_iter(fields))
 }
 

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use base::Order;
 
 use crate::root::{KUBERNETES, Root};
 use crate::settings::Settings;
@@ -42,7 +41,7 @@ impl Trial {
                 if path.is_dir() { folders.push(path) } else { files.push(path) }
             }
         }
-        files.order();
+        files.sort();
         Ok(files)
     }
 

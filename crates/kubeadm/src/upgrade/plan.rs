@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use api::core::v1::Node;
-use base::Order;
 use clap::Args;
 use client::{Api, Client, ResourceExt};
 use kube::api::ListParams;
@@ -193,7 +192,7 @@ fn asked_for(metrics: &str, target: &str) -> Vec<String> {
         })
     });
     let mut found: Vec<String> = found.collect();
-    found.order();
+    found.sort();
     found.dedup();
     found
 }

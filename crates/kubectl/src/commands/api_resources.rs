@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow};
-use base::Order;
 use serde_json::{Map, Value, json};
 
 use crate::command::{Call, Command, Completes};
@@ -55,7 +54,7 @@ async fn resources(call: Call) -> Result<()> {
         "kind" => resource.kind.clone(),
         _ => resource.group.clone(),
     };
-    found.order_by_key(|resource| (key(resource), resource.plural.clone()));
+    found.sort_by_key(|resource| (key(resource), resource.plural.clone()));
     match format {
         "name" => found.iter().for_each(|resource| say(&resource.full_name())),
         "json" => say(&gojson::ordered(&list(&found), "    ", ORDER)),

@@ -1,7 +1,6 @@
 //! `kubectl options`.
 
 use anyhow::Result;
-use base::Order;
 
 use crate::command::{Call, Command, Completes};
 use crate::{help, output, session};
@@ -16,7 +15,7 @@ pub static OPTIONS: Command = Command {
 
 fn run(_: &Call) -> Result<()> {
     let mut flags: Vec<_> = session::FLAGS.iter().collect();
-    flags.order_by_key(|flag| flag.name);
+    flags.sort_by_key(|flag| flag.name);
     let flags: Vec<String> = flags.into_iter().map(help::described).collect();
     output::write(&format!("The following options can be passed to any command:\n\n{}\n", flags.join("\n")));
     Ok(())

@@ -5,7 +5,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
-use base::Order;
 
 use super::ROOT;
 use crate::command::{Call, Command, Completes};
@@ -51,7 +50,7 @@ fn list(call: &Call) -> Result<()> {
     for folder in folders() {
         let mut names: Vec<String> =
             std::fs::read_dir(&folder).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
-        names.order();
+        names.sort();
         for name in names.into_iter().filter(|name| name.starts_with(PREFIX)) {
             let path = folder.join(&name);
             found.push(if call.given.on("name-only") { name.clone() } else { path.display().to_string() });

@@ -2,7 +2,6 @@
 //! it means behind a tab, and a last one that says what else the shell may do.
 
 use anyhow::Result;
-use base::Order;
 use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
@@ -195,7 +194,7 @@ async fn kinds(session: &Session, last: &str) -> Result<Offer> {
     }
     let before = last.rfind(',').map_or("", |comma| &last[..=comma]);
     let mut all: Vec<&Resource> = session.resources().await?.iter().filter(|resource| resource.can("get")).collect();
-    all.order_by_key(|resource| (&resource.group, &resource.plural));
+    all.sort_by_key(|resource| (&resource.group, &resource.plural));
     let mut words: Vec<String> = all.into_iter().map(|resource| format!("{before}{}", resource.full_name())).collect();
     words.dedup();
     Ok(Offer::of(words))

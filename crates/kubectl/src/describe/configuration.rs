@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::quantity::Amount;
-use base::Order;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
@@ -81,7 +80,7 @@ fn quotas(page: &mut Page, quotas: &[Value]) {
         return;
     }
     let mut quotas: Vec<&Value> = quotas.iter().collect();
-    quotas.order_by_key(|quota| quota.text("metadata.name"));
+    quotas.sort_by_key(|quota| quota.text("metadata.name"));
     page.line(0, "Resource Quotas");
     for quota in quotas {
         page.field(1, "Name", quota.text("metadata.name"));
@@ -110,7 +109,7 @@ fn scopes(page: &mut Page, level: usize, bullet: &str, quota: &Value) {
     if scopes.is_empty() {
         return;
     }
-    scopes.order_by(|a, b| a.as_str().cmp(&b.as_str()));
+    scopes.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
     page.field(level, "Scopes", texts(&scopes, "", ", "));
     for scope in &scopes {
         let about = match scope.text("") {

@@ -1,7 +1,6 @@
 //! The containers of pods and templates.
 
 use api::quantity::Amount;
-use base::Order;
 use serde_json::Value;
 
 use super::page::Page;
@@ -201,7 +200,7 @@ fn mounts(page: &mut Page, container: &Value) {
     let mut all: Vec<&Value> = container.list("volumeMounts").iter().collect();
     let none = if all.is_empty() { format!("\t{NONE}") } else { String::new() };
     page.line(2, format_args!("Mounts:{none}"));
-    all.order_by_key(|mount| mount.text("mountPath"));
+    all.sort_by_key(|mount| mount.text("mountPath"));
     for mount in all {
         let mode = if mount.on("readOnly") { "ro" } else { "rw" };
         let part = match mount.text("subPath") {
@@ -213,7 +212,7 @@ fn mounts(page: &mut Page, container: &Value) {
     let mut devices: Vec<&Value> = container.list("volumeDevices").iter().collect();
     if !devices.is_empty() {
         page.line(2, format_args!("Devices:{none}"));
-        devices.order_by_key(|device| device.text("devicePath"));
+        devices.sort_by_key(|device| device.text("devicePath"));
         devices.iter().for_each(|device| page.line(3, format_args!("{} from {}", go::value(&device["devicePath"]), device.text("name"))));
     }
 }

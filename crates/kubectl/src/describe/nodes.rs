@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::quantity::Amount;
-use base::Order;
 use serde_json::Value;
 
 use super::page::Page;
@@ -20,7 +19,7 @@ pub fn node(page: &mut Page, node: &Value, found: &Value) {
     page.marks(node);
     page.created(node);
     let mut taints: Vec<&Value> = node.list("spec.taints").iter().collect();
-    taints.order_by_key(|taint| format!("{},{}", taint.text("effect"), taint.text("key")));
+    taints.sort_by_key(|taint| format!("{},{}", taint.text("effect"), taint.text("key")));
     page.several(0, "Taints", taints.into_iter().map(taint));
     page.field(0, "Unschedulable", node.on("spec.unschedulable"));
     lease(page, found.at("lease"));

@@ -1,6 +1,5 @@
 //! Pods, and the templates that other kinds make them from.
 
-use base::Order;
 use serde_json::Value;
 
 use super::page::Page;
@@ -91,7 +90,7 @@ fn placement(page: &mut Page, level: usize, spec: &Value) {
     let indent = "  ".repeat(level);
     page.labels(0, &format!("{indent}Node-Selectors"), spec.at("nodeSelector"));
     let mut tolerations: Vec<&Value> = spec.list("tolerations").iter().collect();
-    tolerations.order_by_key(|toleration| toleration.text("key"));
+    tolerations.sort_by_key(|toleration| toleration.text("key"));
     page.several(0, &format!("{indent}Tolerations"), tolerations.into_iter().map(toleration));
     if level == 0 {
         spread(page, level, spec);
@@ -121,7 +120,7 @@ fn spread(page: &mut Page, level: usize, spec: &Value) {
     if rules.is_empty() {
         return;
     }
-    rules.order_by_key(|rule| rule.text("topologyKey"));
+    rules.sort_by_key(|rule| rule.text("topologyKey"));
     let rules = rules.into_iter().map(|rule| {
         let (key, otherwise, skew) = (rule.text("topologyKey"), rule.text("whenUnsatisfiable"), rule.number("maxSkew"));
         let selector = rule.at("labelSelector");

@@ -1,7 +1,6 @@
 //! What a description shows besides the object itself.
 
 use anyhow::Result;
-use base::Order;
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -81,7 +80,7 @@ pub async fn replica_sets(cluster: &Cluster<'_>, object: &Value) -> Result<Value
     let path = format!("/apis/apps/v1/namespaces/{}/replicasets", object.text("metadata.namespace"));
     let mut sets = cluster.list(&path, &[("labelSelector", &selector(object.at("spec.selector"))?)]).await.unwrap_or_default();
     sets.retain(|set| controller(set).is_some_and(|owner| owner["uid"] == object["metadata"]["uid"]));
-    sets.order_by_cached_key(|set| (instant(set.at("metadata.creationTimestamp")), set.text("metadata.name").to_owned()));
+    sets.sort_by_cached_key(|set| (instant(set.at("metadata.creationTimestamp")), set.text("metadata.name").to_owned()));
     let present = sets.iter().position(|set| template(set) == template(object)).map(|index| sets.remove(index));
     Ok(json!({ "old": sets, "new": Vec::from_iter(present) }))
 }

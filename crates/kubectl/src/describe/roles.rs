@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use base::Order;
 use serde_json::Value;
 
 use super::page::Page;
@@ -81,7 +80,7 @@ fn rules(all: &[Value]) -> Vec<Rule<'_>> {
     }
     let rules = rules.into_iter().map(|((group, resource, name), verbs)| Rule { verbs, group, resource, name, address: None });
     let mut rules: Vec<Rule<'_>> = addresses.into_iter().chain(rules).collect();
-    rules.order_by_cached_key(Rule::order);
+    rules.sort_by_cached_key(Rule::order);
     rules
 }
 

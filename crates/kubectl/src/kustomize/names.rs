@@ -88,7 +88,7 @@ impl Renamed {
 
 /// Where what is referred to must be.
 #[derive(Clone, Copy)]
-enum Place<'a> {
+enum ReferenceScope<'a> {
     /// In the namespace where the one who refers to it has ended up.
     Now(&'a str),
     /// In the one that the reference names, at any time.
@@ -112,7 +112,7 @@ pub fn follow(resources: &mut [Resource]) {
     for resource in resources {
         let (kind, trail) = (resource.kind().to_owned(), resource.trail.clone());
         let home = resource.namespace().to_owned();
-        let place = if resource.is_namespaced() { Place::Now(&home) } else { Place::Any };
+        let place = if resource.is_namespaced() { ReferenceScope::Now(&home) } else { ReferenceScope::Any };
         let pods = spec_path(&kind);
         for (to, from, path) in REFERENCES {
             let path = match (*from, pods) {
@@ -132,11 +132,11 @@ pub fn follow(resources: &mut [Resource]) {
     }
 }
 
-fn follow_pair(pair: &mut Value, renamed: &[Renamed], place: Place<'_>, trail: &[usize]) {
+fn follow_pair(pair: &mut Value, renamed: &[Renamed], place: ReferenceScope<'_>, trail: &[usize]) {
     let kind = pair["kind"].as_str().unwrap_or("Service").to_owned();
     let Some(name) = pair["name"].as_str() else { return };
     let namespace = pair["namespace"].as_str().map(str::to_owned);
-    let place = namespace.as_deref().map_or(place, Place::Ever);
+    let place = namespace.as_deref().map_or(place, ReferenceScope::Ever);
     let Some(found) = find(renamed, &kind, name, place, trail) else { return };
     let (place, name) = found.now();
     pair["name"] = name.clone().into();
@@ -146,11 +146,11 @@ fn follow_pair(pair: &mut Value, renamed: &[Renamed], place: Place<'_>, trail: &
 }
 
 /// The resource that somebody means by a name: of several, the one that came the same way.
-fn find<'a>(renamed: &'a [Renamed], kind: &str, name: &str, place: Place<'_>, trail: &[usize]) -> Option<&'a Renamed> {
+fn find<'a>(renamed: &'a [Renamed], kind: &str, name: &str, place: ReferenceScope<'_>, trail: &[usize]) -> Option<&'a Renamed> {
     let is_meant = |candidate: &&Renamed| {
         let is_near = |then: &str| match place {
-            Place::Now(home) if candidate.is_namespaced => plain(home) == plain(&candidate.now().0),
-            Place::Ever(said) if candidate.is_namespaced => plain(said) == plain(then),
+            ReferenceScope::Now(home) if candidate.is_namespaced => plain(home) == plain(&candidate.now().0),
+            ReferenceScope::Ever(said) if candidate.is_namespaced => plain(said) == plain(then),
             _ => true,
         };
         candidate.kind == kind && candidate.names.iter().any(|(then, known)| known == name && is_near(then))

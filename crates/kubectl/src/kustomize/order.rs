@@ -1,7 +1,5 @@
 //! The order in which the objects of a kustomization are printed and created: what others need comes first.
 
-use base::Order;
-
 use super::fields::SortOptions;
 use super::resource::Resource;
 
@@ -45,7 +43,7 @@ pub fn sort(resources: &mut [Resource], options: &SortOptions) {
         early.unwrap_or_else(|| late.map_or(first.len(), |at| first.len() + 1 + at))
     };
     let or = |text: &str, none: &str| if text.is_empty() { none.to_owned() } else { text.to_owned() };
-    resources.order_by_cached_key(|resource| {
+    resources.sort_by_cached_key(|resource| {
         let version = resource.text("apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let kind = format!("{}_{version}_{}", or(resource.group(), "~G"), resource.kind());
         (place(resource.kind()), kind, format!("{}|{}", or(resource.namespace(), "~X"), resource.name()))

@@ -2,7 +2,6 @@
 
 use std::fmt::Write;
 
-use base::Order;
 use serde_json::{Number, Value};
 
 use super::go::{self, Num};
@@ -30,7 +29,7 @@ pub fn ordered(value: &Value, indent: &str, order: &[&str]) -> String {
 pub fn in_order<'a>(fields: &'a serde_json::Map<String, Value>, order: &[&str]) -> Vec<(&'a String, &'a Value)> {
     let mut fields: Vec<_> = fields.iter().collect();
     if !order.is_empty() {
-        fields.order_by_key(|(key, _)| order.iter().position(|known| known == key).unwrap_or(usize::MAX));
+        fields.sort_by_key(|(key, _)| order.iter().position(|known| known == key).unwrap_or(usize::MAX));
     }
     fields
 }

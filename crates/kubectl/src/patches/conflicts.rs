@@ -1,13 +1,13 @@
 //! Whether two patches want the same field to be different things, for `apply --overwrite=false`.
 
-use kinds::patch::{DIRECTIVE, Place, RETAIN_KEYS, SET_ORDER};
+use kinds::patch::{DIRECTIVE, MergePoint, RETAIN_KEYS, SET_ORDER};
 use serde_json::Value;
 
 pub fn has(left: &Value, right: &Value, schema: &str) -> bool {
-    Place::of(schema).is_some_and(|place| values(left, right, place))
+    MergePoint::of(schema).is_some_and(|place| values(left, right, place))
 }
 
-fn values(left: &Value, right: &Value, place: Place) -> bool {
+fn values(left: &Value, right: &Value, place: MergePoint) -> bool {
     match (left, right) {
         (Value::Object(left), Value::Object(right)) => {
             if left.get(DIRECTIVE) != right.get(DIRECTIVE) {

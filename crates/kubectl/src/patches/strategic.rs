@@ -1,8 +1,7 @@
 //! Strategic merge patches, which know the keys of lists (apimachinery/pkg/util/strategicpatch). `kinds::patch` is the other side: it applies them.
 
 use anyhow::{Result, anyhow};
-use base::Order;
-use kinds::patch::{DELETE_ITEMS, DIRECTIVE, Place, RETAIN_KEYS, SET_ORDER};
+use kinds::patch::{DELETE_ITEMS, DIRECTIVE, MergePoint, RETAIN_KEYS, SET_ORDER};
 use serde_json::{Value, json};
 
 use super::Object;
@@ -28,15 +27,15 @@ pub fn towards(original: &Value, modified: &Value, live: &Value, schema: &str) -
     Ok(Value::Object(joined(deletions, changes, place)))
 }
 
-fn place(schema: &str) -> Result<Place> {
-    Place::of(schema).ok_or_else(|| anyhow!("{schema} is not a known type"))
+fn place(schema: &str) -> Result<MergePoint> {
+    MergePoint::of(schema).ok_or_else(|| anyhow!("{schema} is not a known type"))
 }
 
 fn object(value: &Value) -> Object {
     value.as_object().cloned().unwrap_or_default()
 }
 
-fn maps(old: &Object, new: &Object, place: Place, search: Search, retains: bool) -> Result<Object> {
+fn maps(old: &Object, new: &Object, place: MergePoint, search: Search, retains: bool) -> Result<Object> {
     let mut patch = Object::new();
     for (key, value) in new {
         let below = place.child(key);
@@ -66,7 +65,7 @@ fn maps(old: &Object, new: &Object, place: Place, search: Search, retains: bool)
 }
 
 /// Adds to the patch what differs in a list that is merged: its items, those that go, and the order.
-fn lists(key: &str, old: &[Value], new: &[Value], place: Place, search: Search, patch: &mut Object) -> Result<()> {
+fn lists(key: &str, old: &[Value], new: &[Value], place: MergePoint, search: Search, patch: &mut Object) -> Result<()> {
     if old.is_empty() {
         if search.changes && !new.is_empty() {
             patch.insert(key.to_owned(), Value::Array(new.to_vec()));
@@ -95,7 +94,7 @@ fn lists(key: &str, old: &[Value], new: &[Value], place: Place, search: Search, 
 }
 
 /// Items that a field tells apart, in the new order; those that go come last.
-fn keyed(old: &[Value], new: &[Value], name: &str, place: Place, search: Search) -> Result<Vec<Value>> {
+fn keyed(old: &[Value], new: &[Value], name: &str, place: MergePoint, search: Search) -> Result<Vec<Value>> {
     let identity = |item: &Value| match item.get(name) {
         Some(Value::String(text)) => Ok(text.clone()),
         Some(value) => Ok(value.to_string()),
@@ -140,7 +139,7 @@ fn scalars(old: &[Value], new: &[Value], search: Search) -> (Vec<Value>, Vec<Val
 }
 
 /// Two patches as one.
-fn joined(mut patch: Object, more: Object, place: Place) -> Object {
+fn joined(mut patch: Object, more: Object, place: MergePoint) -> Object {
     for (key, value) in more {
         let below = place.child(&key);
         let value = match (patch.remove(&key), value) {
@@ -162,12 +161,12 @@ fn joined(mut patch: Object, more: Object, place: Place) -> Object {
             };
             order.iter().position(is_same).unwrap_or(usize::MAX)
         };
-        patch.get_mut(&key).and_then(Value::as_array_mut).into_iter().for_each(|items| items.order_by_key(rank));
+        patch.get_mut(&key).and_then(Value::as_array_mut).into_iter().for_each(|items| items.sort_by_key(rank));
     }
     patch
 }
 
-fn joined_lists(mut list: Vec<Value>, more: Vec<Value>, place: Place) -> Vec<Value> {
+fn joined_lists(mut list: Vec<Value>, more: Vec<Value>, place: MergePoint) -> Vec<Value> {
     for item in more {
         let same = |known: &Value| match place.merge_key.filter(|_| item.is_object()) {
             Some(name) => known.get(DIRECTIVE).is_none() && known.get(name) == item.get(name),

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::field::{self, FieldErrors};
-use base::Order;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -92,7 +91,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
     let known = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "json" || ending == "yaml" || ending == "yml");
     let mut files: Vec<PathBuf> =
         entries.filter_map(Result::ok).map(|entry| entry.path()).filter(known).filter(|path| !path.is_dir()).collect();
-    files.order();
+    files.sort();
     if files.is_empty() { Err(format!("no configuration files found in directory {folder:?}")) } else { Ok(files) }
 }
 

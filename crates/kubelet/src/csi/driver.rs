@@ -9,7 +9,6 @@ use api::core::v1::Node;
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources};
 use api::volumes::{annotate, annotation};
-use base::Order;
 use client::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use plugins::csi::node_client::NodeClient;
@@ -148,7 +147,7 @@ fn with_driver(spec: &mut CSINodeSpec, name: &str, info: Option<&NodeGetInfoResp
         name: name.to_owned(),
         node_id: info.node_id.clone(),
         topology_keys: topology.map(|mut keys| {
-            keys.order();
+            keys.sort();
             keys
         }),
         allocatable: limit.map(|count| VolumeNodeResources { count: Some(count) }),

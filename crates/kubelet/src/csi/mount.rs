@@ -16,10 +16,10 @@ use super::driver::{Driver, call, failed, with_timeout};
 use super::record::Record;
 use super::source::{Grown, Source};
 use super::state::MountState;
-use crate::beside;
 use crate::context::Context;
 use crate::objects::api_text;
 use crate::pod::{described, spec, uid};
+use crate::run_blocking;
 
 /// Upstream's podAttachAndMountTimeout, nearly.
 const ATTACH: Duration = Duration::from_secs(120);
@@ -98,7 +98,7 @@ async fn is_published(context: &Context, pod_uid: &str, record: &Record) -> Resu
         return Ok(false);
     }
     let target = record.target(&context.settings.root_dir, pod_uid);
-    let is_mounted = beside(move || host::mounts::is_mount_point(&target)).await.map_err(|error| error.to_string())?;
+    let is_mounted = run_blocking(move || host::mounts::is_mount_point(&target)).await.map_err(|error| error.to_string())?;
     if !is_mounted {
         context.csi.set_state(pod_uid, record, MountState::Uncertain);
         // The staging mount may have disappeared with it.
@@ -119,7 +119,7 @@ impl Mount<'_> {
             // Whoever takes the volume from another pod now sees that this one wants it too.
             let _held = self.context.csi.locks.lock(&name).await;
             let (root, uid) = (self.context.settings.root_dir.clone(), uid(self.pod).to_owned());
-            beside(move || record.save(&root, &uid)).await.map_err(|error| error.to_string())?;
+            run_blocking(move || record.save(&root, &uid)).await.map_err(|error| error.to_string())?;
             if !self.source.record.attachment.is_empty() && self.context.csi.in_use.lock().insert(name.clone()) {
                 self.context.csi.news.notify_one();
             }
@@ -275,6 +275,6 @@ fn followed(grown: &Grown) -> Value {
 async fn make(folder: &Path) -> Result<(), String> {
     let made = folder.to_owned();
     // A dead mount fails every stat, and only its driver can repair it.
-    let done = beside(move || if host::mounts::is_mount_point(&made)? { Ok(()) } else { crate::files::create_dir(&made) }).await;
+    let done = run_blocking(move || if host::mounts::is_mount_point(&made)? { Ok(()) } else { crate::files::create_dir(&made) }).await;
     done.map_err(|error| format!("making {}: {error}", folder.display()))
 }

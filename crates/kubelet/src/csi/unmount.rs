@@ -8,14 +8,14 @@ use plugins::csi::{NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest};
 use super::driver::call;
 use super::record::{self, Record};
 use super::state::MountState;
-use crate::beside;
 use crate::context::Context;
+use crate::run_blocking;
 
 /// Takes all drivers' volumes from a pod, of which nothing runs any more.
 pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
     context.csi.published.lock().retain(|(pod, ..)| pod != pod_uid);
     let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
-    for record in beside(move || record::of_pod(&root, &uid)).await {
+    for record in run_blocking(move || record::of_pod(&root, &uid)).await {
         let failed = |cause| format!("UnmountVolume.TearDown failed for volume {:?} : {cause}", record.name);
         take(context, pod_uid, &record).await.map_err(failed)?;
     }
@@ -32,17 +32,17 @@ async fn take(context: &Context, pod_uid: &str, record: &Record) -> Result<(), S
         let request = NodeUnpublishVolumeRequest { volume_id: record.handle.clone(), target_path: context.settings.for_plugins(&target) };
         call(driver.client.clone().node_unpublish_volume(request)).await?;
         context.csi.set_state(pod_uid, record, MountState::NotMounted);
-        beside(move || remove(&target)).await?;
+        run_blocking(move || remove(&target)).await?;
     }
     let folder = record.folder(root, pod_uid);
     let last = {
         let (root, uid, record) = (root.clone(), pod_uid.to_owned(), record.clone());
-        beside(move || !record::all(&root).iter().any(|(other, used)| *other != uid && used.is_same_volume(&record))).await
+        run_blocking(move || !record::all(&root).iter().any(|(other, used)| *other != uid && used.is_same_volume(&record))).await
     };
     if last {
         leave_node(context, record).await?;
     }
-    beside(move || remove(&folder)).await
+    run_blocking(move || remove(&folder)).await
 }
 
 /// No pod of the node has the volume any more.
@@ -59,7 +59,7 @@ async fn leave_node(context: &Context, record: &Record) -> Result<(), String> {
             call(driver.client.clone().node_unstage_volume(request)).await?;
         }
         let folder = if record.is_block { staging.clone() } else { staging.parent().unwrap_or(&staging).to_owned() };
-        beside(move || remove(&staging).and_then(|()| remove(&folder))).await?;
+        run_blocking(move || remove(&staging).and_then(|()| remove(&folder))).await?;
     }
     if context.csi.in_use.lock().remove(&name) {
         context.csi.news.notify_one();
@@ -71,7 +71,7 @@ async fn leave_node(context: &Context, record: &Record) -> Result<(), String> {
 async fn may_exist(path: &Path) -> bool {
     let path = path.to_owned();
     let is_absent = |path: &Path| std::fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
-    beside(move || host::mounts::is_mount_point(&path).unwrap_or(true) || !is_absent(&path)).await
+    run_blocking(move || host::mounts::is_mount_point(&path).unwrap_or(true) || !is_absent(&path)).await
 }
 
 /// Removes what a driver left. Never what is in a volume: one that is still mounted is an error.

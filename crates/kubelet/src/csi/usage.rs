@@ -81,7 +81,7 @@ mod tests {
         });
         let request = NodeGetVolumeStatsRequest { volume_id: "h".into(), volume_path: "/p".into() };
         let question = of(crate::runtime::cri::channel(socket), request, base::Tasks::new());
-        let told = crate::beside(move || std::thread::spawn(move || question()).join().unwrap()).await;
+        let told = crate::run_blocking(move || std::thread::spawn(move || question()).join().unwrap()).await;
         assert_eq!(told, Ok(Disk { device: 0, capacity: 100, available: 60, used: 30, inodes: 9, inodes_free: 1 }));
         assert!(disk(&NodeGetVolumeStatsResponse::default()).is_err());
     }

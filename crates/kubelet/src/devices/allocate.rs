@@ -13,11 +13,11 @@ use tonic::transport::Channel;
 
 use super::choose::{Wish, choose, wishes};
 use super::{FILE, Given, OfPod};
-use crate::beside;
 use crate::context::Context;
 use crate::csi::driver::call;
 use crate::paths;
 use crate::pod::uid;
+use crate::run_blocking;
 
 /// The error is why the pod cannot have its devices.
 pub async fn allocate(context: &Context, pod: &Pod) -> Result<(), String> {
@@ -48,7 +48,7 @@ pub async fn allocate(context: &Context, pod: &Pod) -> Result<(), String> {
     }
     let path = paths::pod(&context.settings.root_dir, uid(pod)).join(FILE);
     let bytes = serde_json::to_vec(&of_pod).map_err(|error| error.to_string())?;
-    beside(move || crate::files::checkpoint(&path, &bytes)).await.map_err(|error| error.to_string())?;
+    run_blocking(move || crate::files::checkpoint(&path, &bytes)).await.map_err(|error| error.to_string())?;
     devices.state.lock().given.insert(uid(pod).to_owned(), of_pod);
     Ok(())
 }

@@ -14,15 +14,15 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::server::clear;
-use crate::beside;
 use crate::context::Context;
 use crate::pod::{name, namespace, spec, uid};
+use crate::run_blocking;
 
 /// Serves until the process stops.
 pub async fn run(context: Arc<Context>) {
     let folder = context.settings.root_dir.join("pod-resources");
     let cleared = folder.clone();
-    let listener = match beside(move || clear(&cleared)).await.and_then(|()| UnixListener::bind(folder.join("kubelet.sock"))) {
+    let listener = match run_blocking(move || clear(&cleared)).await.and_then(|()| UnixListener::bind(folder.join("kubelet.sock"))) {
         Ok(listener) => listener,
         Err(error) => {
             tracing::error!(folder = %folder.display(), %error, "cannot start the pod resources server");

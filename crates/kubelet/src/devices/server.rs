@@ -12,8 +12,8 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::{GRACE, KNOWN, Resource, count};
-use crate::beside;
 use crate::context::Context;
+use crate::run_blocking;
 use crate::runtime::cri::channel;
 
 const VERSION: &str = "v1beta1";
@@ -23,7 +23,7 @@ pub async fn run(context: Arc<Context>) {
     count(&context);
     let folder = context.settings.root_dir.join("device-plugins");
     let cleared = folder.clone();
-    let listener = match beside(move || clear(&cleared)).await.and_then(|()| UnixListener::bind(folder.join("kubelet.sock"))) {
+    let listener = match run_blocking(move || clear(&cleared)).await.and_then(|()| UnixListener::bind(folder.join("kubelet.sock"))) {
         Ok(listener) => listener,
         Err(error) => {
             tracing::error!(folder = %folder.display(), %error, "device plugins cannot register");
@@ -118,7 +118,7 @@ async fn follow(
         (turn, state.known.clone())
     };
     let path = context.settings.root_dir.join(KNOWN);
-    if let Err(error) = beside(move || crate::files::checkpoint(&path, &serde_json::to_vec(&known)?)).await {
+    if let Err(error) = run_blocking(move || crate::files::checkpoint(&path, &serde_json::to_vec(&known)?)).await {
         tracing::warn!(%error, "cannot write the device manager checkpoint");
     }
     tracing::info!(resource = name, "a device plugin has registered");

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::Order;
 use tokio::time::Instant;
 
 use crate::node::info;
@@ -117,7 +116,7 @@ impl Watch {
                 crossed.push(Crossed { threshold, value, limit });
             }
         }
-        crossed.order_by_key(|crossed| (!crossed.threshold.signal.starts_with("memory."), crossed.threshold.signal.starts_with("pid.")));
+        crossed.sort_by_key(|crossed| (!crossed.threshold.signal.starts_with("memory."), crossed.threshold.signal.starts_with("pid.")));
         crossed
     }
 

@@ -1,7 +1,6 @@
 //! The node's conditions and images as values. Pure (pkg/kubelet/nodestatus/setters.go).
 
 use api::core::v1::{ContainerImage, Node, NodeCondition};
-use base::Order;
 use container_api::cri as pb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -100,7 +99,7 @@ pub fn cordon_news(was_cordoned: &mut bool, node: &Node) -> Option<&'static str>
 
 /// The largest images first, digests before tags; `most`: how many, where -1 is all (nodeStatusMaxImages).
 pub fn images(mut list: Vec<pb::Image>, most: i64) -> Vec<ContainerImage> {
-    list.order_by(|a, b| b.size.cmp(&a.size).then_with(|| a.id.cmp(&b.id)));
+    list.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.id.cmp(&b.id)));
     list.into_iter()
         .take(usize::try_from(most).unwrap_or(usize::MAX))
         .map(|image| ContainerImage {

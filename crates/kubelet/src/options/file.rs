@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use base::Order;
 use serde_json::Value;
 
 use super::ConfigError;
@@ -28,7 +27,7 @@ fn drop_ins(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
     let failed = |error: std::io::Error| ConfigError::File { path: folder.display().to_string(), cause: error.to_string() };
     let entries = std::fs::read_dir(folder).map_err(failed)?.collect::<Result<Vec<_>, _>>().map_err(failed)?;
     let mut paths: Vec<PathBuf> = entries.into_iter().map(|entry| entry.path()).collect();
-    paths.order();
+    paths.sort();
     let mut files = Vec::new();
     for path in paths {
         if path.is_dir() {

@@ -6,7 +6,6 @@ use api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, ContainerUser,
     LinuxContainerUser, Pod, VolumeMountStatus,
 };
-use base::Order;
 
 use super::resize::Resize;
 use super::resources::in_use;
@@ -64,7 +63,7 @@ impl Input<'_> {
             .collect();
         // Upstream sorts by name where the spec has no say; init containers keep their order.
         if !matches!(slot(0), Slot::Init(_)) {
-            out.order_by(|a, b| a.name.cmp(&b.name));
+            out.sort_by(|a, b| a.name.cmp(&b.name));
         }
         out
     }

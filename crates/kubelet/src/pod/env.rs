@@ -148,7 +148,7 @@ impl Maker<'_> {
         }
         if let Some(reference) = source.file_key_ref.clone() {
             let volume = self.context.mounted.get(&reference.volume_name).map(|volume| volume.path.clone());
-            return crate::beside(move || super::env_file::value(volume.as_deref(), &reference)).await;
+            return crate::run_blocking(move || super::env_file::value(volume.as_deref(), &reference)).await;
         }
         Ok(Some(String::new()))
     }

@@ -225,7 +225,7 @@ async fn node_keyring(context: &Context) -> Keyring {
     let mut directories = vec![context.settings.root_dir.clone()];
     directories.extend(std::env::home_dir().map(|home| home.join(".docker")));
     directories.push("/.docker".into());
-    crate::beside(move || Keyring::from_directories(&directories)).await
+    crate::run_blocking(move || Keyring::from_directories(&directories)).await
 }
 
 /// Without this, a power cut soon after a pull leaves an image of empty files that is never pulled again.
@@ -233,7 +233,7 @@ async fn sync_layers(context: &Context) {
     let sync = async {
         let directories = context.cri.image_filesystems().await.map_err(std::io::Error::other)?.images;
         let sync_one = |path: &std::path::PathBuf| -> std::io::Result<()> { Ok(rustix::fs::syncfs(std::fs::File::open(path)?)?) };
-        crate::beside(move || directories.iter().try_for_each(sync_one)).await
+        crate::run_blocking(move || directories.iter().try_for_each(sync_one)).await
     };
     if let Err(error) = sync.await {
         tracing::warn!(%error, "failed to sync a pulled image to disk");

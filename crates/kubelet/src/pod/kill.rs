@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use api::core::v1::{ContainerPort, LifecycleHandler, Pod};
-use base::Order;
 use client::EventType;
 use futures::future::{join, join_all};
 use tokio::sync::watch;
@@ -76,7 +75,7 @@ impl Termination<'_> {
         let place = |record: &ContainerRecord| sidecars.iter().position(|name| *name == record.name);
         let mut living: Vec<&ContainerRecord> = runtime.containers.iter().filter(|record| record.state != State::Exited).collect();
         // Main containers have no place, which comes first.
-        living.order_by_key(|record| place(record).map(std::cmp::Reverse));
+        living.sort_by_key(|record| place(record).map(std::cmp::Reverse));
         let ended = watch::Sender::new(0);
         let mut stops = Vec::new();
         for (index, record) in living.into_iter().enumerate() {

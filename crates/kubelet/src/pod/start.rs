@@ -15,14 +15,14 @@ use super::features::Features;
 use super::images::{Failure, Present};
 use super::sandbox_config::{self, SandboxContext};
 use super::{Slot, described, hooks, kill, name, namespace, resolver, rounds, security, spec, uid, user_namespace};
-use crate::beside;
 use crate::context::Context;
+use crate::run_blocking;
 use crate::runtime::{RuntimePod, labels, owner};
 use crate::stop::order::StopOrder;
 use crate::volumes::Mounted;
 
 /// The sandbox a container is started in.
-pub struct Place<'a> {
+pub struct RunningSandbox<'a> {
     pub sandbox_id: &'a str,
     pub sandbox_config: &'a pb::PodSandboxConfig,
     pub pod_ips: &'a [String],
@@ -76,11 +76,11 @@ async fn user_namespace(context: &Context, pod: &Pod) -> Result<Option<pb::UserN
         return Err(format!("can't set `spec.hostUsers: false`, {who} does not support user namespaces"));
     }
     let (root, uid) = (context.settings.root_dir.clone(), uid(pod).to_owned());
-    beside(move || user_namespace::of_pod(&root, &uid)).await.map(Some)
+    run_blocking(move || user_namespace::of_pod(&root, &uid)).await.map(Some)
 }
 
 /// Starts the container; a failure is its waiting reason and has been reported as an event.
-pub async fn container(context: &Context, pod: &Pod, slot: Slot, place: &Place<'_>) -> Result<(), Failure> {
+pub async fn container(context: &Context, pod: &Pod, slot: Slot, place: &RunningSandbox<'_>) -> Result<(), Failure> {
     let Some((container, field)) = super::container_at(pod, slot) else {
         return Err(Failure::new("CreateContainerConfigError", "the container is not in the pod's spec"));
     };
@@ -102,7 +102,7 @@ async fn try_container(
     container: &Container,
     field: &str,
     slot: Slot,
-    place: &Place<'_>,
+    place: &RunningSandbox<'_>,
 ) -> Result<(), Failure> {
     let image = context.images.ensure(context, pod, container, field, place.sandbox_config).await?;
     let mut config =
@@ -141,13 +141,21 @@ async fn link_log(context: &Context, pod: &Pod, container: &Container, id: &str,
     let Some(folder) = context.settings.config.pod_logs_dir.parent().map(|parent| parent.join("containers")) else { return };
     let link = folder.join(format!("{}_{}_{}-{id}.log", name(pod), namespace(pod), container.name));
     let shown = link.clone();
-    let linked = beside(move || crate::files::ensure_dir(&folder, 0o755).and_then(|()| std::os::unix::fs::symlink(log_path, &link))).await;
+    let linked =
+        run_blocking(move || crate::files::ensure_dir(&folder, 0o755).and_then(|()| std::os::unix::fs::symlink(log_path, &link))).await;
     if let Err(error) = linked.or_else(|error| if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) }) {
         tracing::warn!(link = %shown.display(), %error, "cannot create the container's log link");
     }
 }
 
-async fn post_start(context: &Context, pod: &Pod, container: &Container, field: &str, id: &str, place: &Place<'_>) -> Result<(), Failure> {
+async fn post_start(
+    context: &Context,
+    pod: &Pod,
+    container: &Container,
+    field: &str,
+    id: &str,
+    place: &RunningSandbox<'_>,
+) -> Result<(), Failure> {
     let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.as_ref()) else { return Ok(()) };
     let ip = place.pod_ips.first().map(String::as_str).unwrap_or_default();
     let ports = container.ports.as_deref().unwrap_or_default();
@@ -166,7 +174,7 @@ async fn configure(
     pod: &Pod,
     container: &Container,
     slot: Slot,
-    place: &Place<'_>,
+    place: &RunningSandbox<'_>,
     image: Present,
 ) -> Result<pb::ContainerConfig, String> {
     security::verify_non_root(pod, container, image.uid, &image.user)?;
@@ -208,7 +216,7 @@ async fn configure(
     crate::cpus::add(context, pod, &container.name, &mut config);
     crate::claims::add(context, pod, container, &mut config);
     crate::devices::add(context, pod, &container.name, &mut config).await?;
-    beside(move || jobs.into_iter().try_for_each(FileJob::run)).await?;
+    run_blocking(move || jobs.into_iter().try_for_each(FileJob::run)).await?;
     Ok(config)
 }
 
@@ -223,13 +231,13 @@ async fn recursive_read_only(context: &Context, pod: &Pod, container: &Container
 }
 
 /// One more than the last start; where the runtime forgot it, the log folder remembers.
-async fn restart_count(context: &Context, pod: &Pod, container: &Container, place: &Place<'_>) -> i32 {
+async fn restart_count(context: &Context, pod: &Pod, container: &Container, place: &RunningSandbox<'_>) -> i32 {
     if let Some(record) = place.runtime.container(&container.name) {
         return record.restart_count + 1;
     }
     let folder = sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod).join(&container.name);
     let number = |entry: std::fs::DirEntry| entry.file_name().to_str()?.split('.').next()?.parse::<i32>().ok();
-    let last = beside(move || std::fs::read_dir(folder).ok()?.filter_map(Result::ok).filter_map(number).max()).await;
+    let last = run_blocking(move || std::fs::read_dir(folder).ok()?.filter_map(Result::ok).filter_map(number).max()).await;
     last.map_or(0, |last| last + 1)
 }
 
@@ -251,7 +259,7 @@ pub async fn make_pod_dirs(context: &Context, pod: &Pod) -> Result<(), String> {
     folders.push(sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod));
     let make = |path: &PathBuf| crate::files::create_dir(path).map_err(|error| format!("mkdir {}: {error}", path.display()));
     let order = StopOrder::of(pod);
-    beside(move || {
+    run_blocking(move || {
         folders.iter().try_for_each(make)?;
         // Not fatal: critical pods must run on a full disk too.
         if let Err(error) = order.save(&root) {

@@ -18,10 +18,10 @@ use super::resize::{Cause, Resize, Sizes};
 use super::restart::{INITIAL_BACKOFF, RestartBackoff};
 use super::status::{NodeView, Verdict, generate};
 use super::{described, from_nanos, is_terminal_phase, kill, uid};
-use crate::beside;
 use crate::context::Context;
-use crate::meters::Work;
+use crate::metrics::Work;
 use crate::probes::{Prober, Results};
+use crate::run_blocking;
 use crate::runtime::{self, RuntimePod, State};
 use crate::volumes::Mounted;
 pub use supervise::supervise;
@@ -337,7 +337,7 @@ impl Worker {
             Ok(mut fresh) => {
                 if fresh.containers.iter().any(|record| just_ended(record, &known)) {
                     let known = known.clone();
-                    fresh = beside(move || {
+                    fresh = run_blocking(move || {
                         fresh.containers.iter_mut().filter(|record| just_ended(record, &known)).for_each(add_last_words);
                         fresh
                     })
@@ -485,14 +485,14 @@ impl Worker {
             return Next::Wait(SHORT_RETRY);
         }
         let (context, of_pod) = (self.context.clone(), pod.clone());
-        beside(move || remove_dirs(&context, &of_pod)).await;
+        run_blocking(move || remove_dirs(&context, &of_pod)).await;
         *self.shared.runtime.write() = Arc::default();
         if stays {
             self.phase = Phase::Finished;
             return Next::Again;
         }
         self.context.statuses.forget(uid(pod));
-        let of_pod = format!("pod_uid=\"{}\"", uid(pod));
+        let of_pod = ("pod_uid".to_owned(), uid(pod).to_owned());
         self.context.probe_totals.lock().retain(|labels, _| !labels.contains(&of_pod));
         Next::Done
     }

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use tonic::transport::Channel;
 
 use crate::cgroups::Driver;
-use crate::meters::Meters;
+use crate::metrics::Metrics;
 use crate::runtime::SandboxRecord;
 use crate::runtime::calls::{MAX_MESSAGE_BYTES, ask};
 
@@ -86,7 +86,7 @@ pub struct Cri {
     version: RuntimeVersion,
     /// Which of a pod's addresses comes first.
     pub prefers_v6: bool,
-    pub meters: Arc<Meters>,
+    pub meters: Arc<Metrics>,
 }
 
 /// `unix:///run/x.sock` or a bare absolute path, as a path.

@@ -10,7 +10,6 @@ pub mod pleg;
 
 use std::collections::HashMap;
 
-use base::Order;
 use container_api::cri as pb;
 use futures::future::try_join_all;
 
@@ -29,8 +28,8 @@ pub async fn inspect(cri: &Cri, uid: &str, known: &RuntimePod) -> Result<Runtime
     let (sandboxes, containers) = tokio::try_join!(sandboxes, containers)?;
     let mut pod =
         RuntimePod { sandboxes: sandboxes.into_iter().flatten().collect(), containers: containers.into_iter().flatten().collect() };
-    pod.sandboxes.order_by_key(|sandbox| std::cmp::Reverse((sandbox.created_ns, sandbox.attempt)));
-    pod.containers.order_by_key(|container| std::cmp::Reverse((container.created_ns, container.restart_count)));
+    pod.sandboxes.sort_by_key(|sandbox| std::cmp::Reverse((sandbox.created_ns, sandbox.attempt)));
+    pod.containers.sort_by_key(|container| std::cmp::Reverse((container.created_ns, container.restart_count)));
     Ok(pod)
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use crate::meters::Work;
+use crate::metrics::Work;
 
 use super::{Cri, CriError, labels, owner};
 

@@ -2,15 +2,15 @@
 //! dashboards read them.
 
 use api::core::v1::NodeSystemInfo;
+use base::scrape::{Family, Kind, Labels, labels};
 use serde_json::Value;
 
 use super::counters::{Bounds, GroupCounts, Groups, Link};
-use super::metrics::{Family, labels};
 use super::stats::{PodUse, Summary, Use};
 use crate::context::Machine;
 
-const COUNTER: &str = "counter";
-const GAUGE: &str = "gauge";
+const COUNTER: Kind = Kind::COUNTER;
+const GAUGE: Kind = Kind::GAUGE;
 /// Queries of pods' traffic ask for `image!=""`. Which image a sandbox has is the runtime's choice, and no field of the CRI tells it.
 const SANDBOX_IMAGE: &str = "pause";
 
@@ -33,7 +33,7 @@ struct Subject<'s> {
 
 impl Subject<'_> {
     /// In the order of their names, with one more where a metric has it.
-    fn labels(&self, more: Option<(&str, &str)>) -> String {
+    fn labels(&self, more: Option<(&str, &str)>) -> Labels {
         let mut pairs = vec![
             ("container", self.container),
             ("id", &self.id),
@@ -122,7 +122,7 @@ fn of_container<'s>(pod: &'s PodUse, container: &'s Use, groups: &Groups) -> Sub
     }
 }
 
-fn each(out: &mut String, name: &str, kind: &str, help: &str, subjects: &[Subject<'_>], value: impl Fn(&Subject<'_>) -> Option<f64>) {
+fn each(out: &mut String, name: &str, kind: Kind, help: &str, subjects: &[Subject<'_>], value: impl Fn(&Subject<'_>) -> Option<f64>) {
     let mut family = Family::new(name, kind, help);
     for subject in subjects {
         if let Some(value) = value(subject) {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader};
 use tokio::sync::mpsc;
 
-use crate::beside;
+use crate::run_blocking;
 
 /// How often a followed log is looked at.
 const POLL: Duration = Duration::from_millis(100);
@@ -201,7 +201,7 @@ pub async fn send(path: PathBuf, options: LogOptions, is_running: impl Fn() -> b
         None => 0,
         Some(lines) => {
             let path = path.clone();
-            beside(move || tail_offset(&mut std::fs::File::open(path)?, lines)).await?
+            run_blocking(move || tail_offset(&mut std::fs::File::open(path)?, lines)).await?
         }
     };
     let mut writer = Writer { options: &options, buffer: Vec::new(), left: options.limit_bytes, continuing: false };

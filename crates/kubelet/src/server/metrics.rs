@@ -1,10 +1,9 @@
 //! Metrics in Prometheus' text, by upstream's names. Pure but for reading counters.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 
-use base::Order;
+use base::scrape::{Family, Kind, Labels, labels};
 use serde_json::Value;
 
 use super::stats::Summary;
@@ -14,58 +13,15 @@ use crate::node::info::{KUBELET_VERSION, architecture};
 use crate::pod::worker::Shared;
 use crate::pods::Workers;
 
-/// One metric with all its samples.
-pub struct Family<'n> {
-    name: &'n str,
-    text: String,
-    is_empty: bool,
-}
-
-impl<'n> Family<'n> {
-    pub fn new(name: &'n str, kind: &str, help: &str) -> Self {
-        Self { name, text: format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"), is_empty: true }
-    }
-
-    fn sample(&mut self, labels: &str, value: f64, end: &str) {
-        self.is_empty = false;
-        let (name, text) = (self.name, &mut self.text);
-        // Writing to a String cannot fail.
-        _ = match labels.is_empty() {
-            true => writeln!(text, "{name} {value}{end}"),
-            false => writeln!(text, "{name}{{{labels}}} {value}{end}"),
-        };
-    }
-
-    pub fn add(&mut self, labels: &str, value: f64) {
-        self.sample(labels, value, "");
-    }
-
-    /// With the time at which it was measured, in Unix milliseconds: rates are made of both.
-    pub fn add_at(&mut self, labels: &str, value: f64, at_ms: i64) {
-        self.sample(labels, value, &format!(" {at_ms}"));
-    }
-
-    /// Without a sample there is nothing to say.
-    pub fn write(self, out: &mut String) {
-        if !self.is_empty {
-            out.push_str(&self.text);
-        }
-    }
-}
-
 /// A whole family at once: samples of (labels, value).
-fn family(out: &mut String, name: &str, kind: &str, help: &str, samples: &[(String, f64)]) {
+fn family(out: &mut String, name: &str, kind: Kind, help: &str, samples: &[(Labels, f64)]) {
     let mut family = Family::new(name, kind, help);
     samples.iter().for_each(|(labels, value)| family.add(labels, *value));
     family.write(out);
 }
 
-fn label(name: &str, value: &str) -> String {
-    format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
-}
-
-pub fn labels(pairs: &[(&str, &str)]) -> String {
-    pairs.iter().map(|(name, value)| label(name, value)).collect::<Vec<_>>().join(",")
+fn label(name: &str, value: &str) -> Labels {
+    labels(&[(name, value)])
 }
 
 /// `/metrics`: the kubelet itself, and the volumes that pods have claimed. For a thread that may block.
@@ -89,29 +45,29 @@ pub fn own(context: &Context, workers: &Workers, claimed: &[VolumeUse]) -> Strin
     family(
         &mut out,
         "kubelet_running_pods",
-        "gauge",
+        Kind::GAUGE,
         "Number of pods that have a running pod sandbox",
-        &[(String::new(), with_sandbox as f64)],
+        &[(Labels::new(), with_sandbox as f64)],
     );
-    family(&mut out, "kubelet_running_containers", "gauge", "Number of containers currently running", &containers);
+    family(&mut out, "kubelet_running_containers", Kind::GAUGE, "Number of containers currently running", &containers);
     family(
         &mut out,
         "kubelet_desired_pods",
-        "gauge",
+        Kind::GAUGE,
         "The number of pods the kubelet is being instructed to run",
         &[(label("static", ""), all.len() as f64)],
     );
     family(
         &mut out,
         "kubelet_node_name",
-        "gauge",
+        Kind::GAUGE,
         "The node's name. The count is always 1.",
         &[(label("node", &context.settings.node_name), 1.0)],
     );
     let build = labels(&[("git_version", KUBELET_VERSION), ("platform", &format!("linux/{}", architecture()))]);
-    family(&mut out, "kubernetes_build_info", "gauge", "The version of this component.", &[(build, 1.0)]);
+    family(&mut out, "kubernetes_build_info", Kind::GAUGE, "The version of this component.", &[(build, 1.0)]);
     context.cri.meters.write(&mut out);
-    family(&mut out, "volume_manager_total_volumes", "gauge", "Number of volumes in Volume Manager", &volumes_of(context, &all));
+    family(&mut out, "volume_manager_total_volumes", Kind::GAUGE, "Number of volumes in Volume Manager", &volumes_of(context, &all));
     out.push_str(&client::metrics::text());
     out.push_str(&base::process::text());
     volumes::metrics(claimed, &mut out);
@@ -119,7 +75,7 @@ pub fn own(context: &Context, workers: &Workers, claimed: &[VolumeUse]) -> Strin
 }
 
 /// The volumes of all pods by plugin: those that are wanted, and those that are up, which they are before a pod's sandbox is.
-fn volumes_of(context: &Context, pods: &[Arc<Shared>]) -> Vec<(String, f64)> {
+fn volumes_of(context: &Context, pods: &[Arc<Shared>]) -> Vec<(Labels, f64)> {
     let mut counts = BTreeMap::<_, f64>::new();
     for shared in pods.iter().filter(|shared| !shared.has_ended()) {
         let (pod, is_up) = (shared.pod(), shared.runtime().ready_sandbox().is_some());
@@ -147,15 +103,15 @@ pub fn resource(summary: Result<&Summary, &str>) -> String {
     let help = "1 if there was an error while getting container metrics, 0 otherwise";
     let failed = f64::from(u8::from(summary.is_err()));
     for name in ["resource_scrape_error", "scrape_error"] {
-        family(&mut out, name, "gauge", help, &[(String::new(), failed)]);
+        family(&mut out, name, Kind::GAUGE, help, &[(Labels::new(), failed)]);
     }
     out
 }
 
 /// Names, labels and their order are upstream's; each sample has the time of its measurement.
 fn use_of(summary: &Summary, out: &mut String) {
-    let counter = |name, help| Family::new(name, "counter", help);
-    let gauge = |name, help| Family::new(name, "gauge", help);
+    let counter = |name, help| Family::new(name, Kind::COUNTER, help);
+    let gauge = |name, help| Family::new(name, Kind::GAUGE, help);
     let mut container_cpu = counter("container_cpu_usage_seconds_total", "Cumulative cpu time consumed by the container in core-seconds");
     let mut container_memory = gauge("container_memory_working_set_bytes", "Current working set of the container in bytes");
     let mut started = gauge("container_start_time_seconds", "Start time of the container since unix epoch in seconds");
@@ -178,9 +134,9 @@ fn use_of(summary: &Summary, out: &mut String) {
             }
         }
     }
-    node_cpu.add_at("", seconds(&summary.node["cpu"]), summary.at_ms);
-    node_memory.add_at("", number(&summary.node["memory"]["workingSetBytes"]), summary.at_ms);
-    node_swap.add_at("", number(&summary.node["swap"]["swapUsageBytes"]), summary.at_ms);
+    node_cpu.add_at(&[], seconds(&summary.node["cpu"]), summary.at_ms);
+    node_memory.add_at(&[], number(&summary.node["memory"]["workingSetBytes"]), summary.at_ms);
+    node_swap.add_at(&[], number(&summary.node["swap"]["swapUsageBytes"]), summary.at_ms);
     for family in [container_cpu, container_memory, started, node_cpu, node_memory, node_swap, pod_cpu, pod_memory] {
         family.write(out);
     }
@@ -188,12 +144,12 @@ fn use_of(summary: &Summary, out: &mut String) {
 
 /// `/metrics/probes`.
 pub fn probes(context: &Context) -> String {
-    let mut samples: Vec<(String, f64)> =
+    let mut samples: Vec<(Labels, f64)> =
         context.probe_totals.lock().iter().map(|(labels, count)| (labels.clone(), *count as f64)).collect();
-    samples.order_by(|a, b| a.0.cmp(&b.0));
+    samples.sort_by(|a, b| a.0.cmp(&b.0));
     let mut out = String::new();
     let help = "Cumulative number of a liveness, readiness or startup probe for a container by result.";
-    family(&mut out, "prober_probe_total", "counter", help, &samples);
+    family(&mut out, "prober_probe_total", Kind::COUNTER, help, &samples);
     out
 }
 
@@ -201,12 +157,12 @@ pub fn probes(context: &Context) -> String {
 pub fn health(is_well: bool) -> String {
     let mut out = String::new();
     let check = labels(&[("name", "syncloop"), ("type", "healthz")]);
-    family(&mut out, "kubernetes_healthcheck", "gauge", "1 for checks that pass", &[(check, f64::from(u8::from(is_well)))]);
+    family(&mut out, "kubernetes_healthcheck", Kind::GAUGE, "1 for checks that pass", &[(check, f64::from(u8::from(is_well)))]);
     out
 }
 
 /// The labels under which one probe attempt is counted.
-pub fn probe_labels(kind: &str, result: &str, pod: &api::core::v1::Pod, container: &str) -> String {
+pub fn probe_labels(kind: &str, result: &str, pod: &api::core::v1::Pod, container: &str) -> Labels {
     labels(&[
         ("container", container),
         ("namespace", crate::pod::namespace(pod)),
@@ -249,12 +205,5 @@ mod tests {
             assert!(text.lines().any(|seen| seen == line), "{line}\n{text}");
         }
         assert!(resource(Err("gone")).ends_with("\nscrape_error 1\n"));
-    }
-
-    #[test]
-    fn text_format() {
-        let mut out = String::new();
-        family(&mut out, "a_total", "counter", "Help.", &[(label("x", "q\"\\"), 1.5), (String::new(), 2.0)]);
-        assert_eq!(out, "# HELP a_total Help.\n# TYPE a_total counter\na_total{x=\"q\\\"\\\\\"} 1.5\na_total 2\n");
     }
 }

@@ -104,7 +104,7 @@ async fn follow(files: Arc<ServingCertificate>) {
     loop {
         tokio::time::sleep(RELOAD_EVERY).await;
         let read = files.clone();
-        if let Err(error) = crate::beside(move || read.reload()).await {
+        if let Err(error) = crate::run_blocking(move || read.reload()).await {
             tracing::warn!(%error, "cannot reload the serving certificate; keeping the previous one");
         }
     }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::core::v1::Pod;
-use base::Order;
 use codec::Codec;
 use http::header::USER_AGENT;
 use http::{Method, Request, Response, StatusCode};
@@ -18,12 +17,12 @@ use super::answers::{self, Body, text};
 use super::counters::Groups;
 use super::logs::{self, LogOptions};
 use super::{attach, cadvisor, metrics, stats, streaming};
-use crate::beside;
 use crate::context::Context;
 use crate::node::info::system_info;
 use crate::pod::worker::Shared;
 use crate::pod::{find_container, name, sandbox_config};
 use crate::pods::Workers;
+use crate::run_blocking;
 use crate::runtime::{ContainerRecord, RuntimePod, State};
 
 pub struct Routes {
@@ -48,22 +47,7 @@ fn parse_query(text: &str) -> Query {
 }
 
 fn percent_decode(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let (mut out, mut at) = (Vec::with_capacity(bytes.len()), 0);
-    while at < bytes.len() {
-        let hex = bytes.get(at + 1..at + 3).filter(|_| bytes[at] == b'%').and_then(|hex| std::str::from_utf8(hex).ok());
-        match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) => {
-                out.push(byte);
-                at += 3;
-            }
-            None => {
-                out.push(bytes[at]);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 impl Routes {
@@ -156,7 +140,7 @@ impl Routes {
         let body = match which {
             [] => {
                 let (context, workers, stats) = (self.context.clone(), self.workers.clone(), self.stats.clone());
-                Ok(beside(move || metrics::own(&context, &workers, &stats.claimed())).await)
+                Ok(run_blocking(move || metrics::own(&context, &workers, &stats.claimed())).await)
             }
             ["resource"] => {
                 let summary = self.stats.resources().await;
@@ -165,7 +149,7 @@ impl Routes {
             ["cadvisor"] => match self.stats.resources_and_links().await {
                 Ok(summary) => {
                     let context = self.context.clone();
-                    Ok(beside(move || {
+                    Ok(run_blocking(move || {
                         let mut text = cadvisor::text(&summary, &Groups::default());
                         cadvisor::machine(&system_info(context.cri.version()), &context.machine.read(), &mut text);
                         text
@@ -305,7 +289,7 @@ fn container_not_found(container: &str) -> Response<Body> {
 /// A file or folder below /var/log.
 async fn host_log(relative: &str) -> Response<Body> {
     let relative = PathBuf::from(relative);
-    match beside(move || open_host_log(&relative)).await {
+    match run_blocking(move || open_host_log(&relative)).await {
         Ok(HostLog::Folder(names)) => text(StatusCode::OK, &(names.join("\n") + "\n")),
         Ok(HostLog::File(file)) => {
             let (send, receive) = mpsc::channel(16);
@@ -339,7 +323,7 @@ fn open_host_log(relative: &Path) -> std::io::Result<HostLog> {
     }
     let mut names: Vec<String> =
         std::fs::read_dir(&link)?.filter_map(Result::ok).map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.order();
+    names.sort();
     Ok(HostLog::Folder(names))
 }
 

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::counters::{self, Groups, Link, links};
 use super::volumes::{self, Gauges, VolumeUse};
-use crate::beside;
 use crate::context::Context;
 use crate::disks::{Disk, Disks, taken_by};
 use crate::node::info;
@@ -20,6 +19,7 @@ use crate::pod::sandbox_config::log_directory;
 use crate::pod::worker::Shared;
 use crate::pod::{name, namespace, uid};
 use crate::pods::Workers;
+use crate::run_blocking;
 use crate::runtime::{RuntimePod, labels};
 
 /// A rate needs two looks at least so far apart, in nanoseconds; a closer one repeats the last rate.
@@ -187,7 +187,7 @@ impl Stats {
             by_pod.entry(pod_uid.unwrap_or_default()).or_default().push(stat);
         }
         let this = self.clone();
-        beside(move || {
+        run_blocking(move || {
             let claimed = if disks.is_some() { this.claimed() } else { Vec::new() };
             let now = base::clock::now();
             let links = if with_links { links("/proc/self/net/dev") } else { Vec::new() };

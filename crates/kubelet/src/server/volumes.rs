@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::{Pod, Volume};
+use base::scrape::{Family, Kind, labels};
 use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::metrics::{Family, labels};
 use crate::csi::usage::Question;
 use crate::disks::Disk;
 use crate::pod::{init_containers, name, namespace, regular_containers, uid};
@@ -158,7 +158,7 @@ pub fn metrics(volumes: &[VolumeUse], out: &mut String) {
         ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |disk| disk.used),
     ];
     for (name, help, count) in families {
-        let mut family = Family::new(name, "gauge", help);
+        let mut family = Family::new(name, Kind::GAUGE, help);
         for (index, volume) in volumes.iter().enumerate() {
             let is_same = |other: &VolumeUse| (&other.namespace, &other.claim) == (&volume.namespace, &volume.claim);
             if !volumes[..index].iter().any(is_same) {

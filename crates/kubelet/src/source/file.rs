@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::Pod;
-use base::Order;
 use tokio::sync::mpsc;
 
 use super::{Source, manifest};
-use crate::beside;
+use crate::run_blocking;
 use crate::runtime::labels::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
 use crate::runtime::owner;
 
@@ -46,7 +45,7 @@ pub async fn watch(path: PathBuf, node_name: String, every: Duration, running: R
     loop {
         ticks.tick().await;
         let folder = path.clone();
-        let stamps = match beside(move || stamps(&folder)).await {
+        let stamps = match run_blocking(move || stamps(&folder)).await {
             Ok(stamps) => stamps,
             Err(error) => {
                 // An absent folder has no pods; anything else leaves what is known as it is.
@@ -61,7 +60,7 @@ pub async fn watch(path: PathBuf, node_name: String, every: Duration, running: R
             continue;
         }
         let (files, node, running) = (stamps.clone(), node_name.clone(), running.clone());
-        let pods = beside(move || files.iter().filter_map(|(file, ..)| read(file, &node, &running)).collect()).await;
+        let pods = run_blocking(move || files.iter().filter_map(|(file, ..)| read(file, &node, &running)).collect()).await;
         last = Some(stamps);
         if out.send((Source::File, pods)).await.is_err() {
             return;
@@ -82,7 +81,7 @@ fn stamps(path: &Path) -> std::io::Result<Vec<(PathBuf, u64, i64)>> {
     let entries = std::fs::read_dir(path)?.filter_map(Result::ok).map(|entry| entry.path());
     let visible = |file: &PathBuf| file.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'));
     let mut out: Vec<_> = entries.filter(visible).filter_map(stamp).collect();
-    out.order();
+    out.sort();
     Ok(out)
 }
 

@@ -23,7 +23,7 @@ use api::core::v1::{Pod, Volume};
 
 use crate::context::Context;
 use crate::csi;
-use crate::meters::Meters;
+use crate::metrics::Metrics;
 use crate::paths;
 use crate::pod::{spec, uid};
 use empty_dir::Medium;
@@ -120,7 +120,7 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
     let fs_group = spec(pod).security_context.as_ref().and_then(|context| context.fs_group);
     let on_mismatch =
         spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref()) == Some("OnRootMismatch");
-    crate::beside(move || {
+    crate::run_blocking(move || {
         let mut errors = Vec::new();
         for (name, job, mut timer) in jobs {
             let start = base::clock::monotonic();
@@ -140,7 +140,7 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
 /// How long a volume takes to come up.
 struct Timer {
     plugin: &'static str,
-    meters: Arc<Meters>,
+    meters: Arc<Metrics>,
     took: Duration,
 }
 
@@ -300,7 +300,7 @@ pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
 async fn take_down(root: &Path, pod_uid: &str, drivers: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let step = |remove: fn(&Path, &str) -> io::Result<()>| {
         let (root, uid) = (root.to_owned(), pod_uid.to_owned());
-        crate::beside(move || remove(&root, &uid).map_err(|error| error.to_string()))
+        crate::run_blocking(move || remove(&root, &uid).map_err(|error| error.to_string()))
     };
     // A bind keeps the device busy that a driver wants to release.
     step(remove_subpaths).await?;

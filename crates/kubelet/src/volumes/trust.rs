@@ -3,7 +3,6 @@
 use api::certificates::v1beta1::ClusterTrustBundle;
 use api::core::v1::ClusterTrustBundleProjection;
 use api::selector::Selector;
-use base::Order;
 use client::Api;
 use kube::api::ListParams;
 
@@ -33,7 +32,7 @@ fn selected(all: Vec<ClusterTrustBundle>, source: &ClusterTrustBundleProjection)
     };
     let mut found: Vec<_> = all.into_iter().filter(is_meant).collect();
     // The file is written again only when it changes.
-    found.order_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+    found.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     Ok(found)
 }
 

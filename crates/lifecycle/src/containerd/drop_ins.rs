@@ -4,7 +4,6 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use base::Order;
 use serde_json::Value;
 
 use super::config::{ConfigError, read_toml};
@@ -22,7 +21,7 @@ pub fn directory(layout: &Layout) -> PathBuf {
 pub fn files(layout: &Layout) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory(layout)).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> = entries.filter(|path| path.extension().is_some_and(|extension| extension == "toml")).collect();
-    files.order();
+    files.sort();
     files
 }
 

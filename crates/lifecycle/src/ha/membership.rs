@@ -14,12 +14,12 @@ const BEGINNING: Duration = Duration::from_secs(600);
 
 /// What was seen of members' nodes.
 #[derive(Default)]
-struct Roster {
+struct MembershipReconciler {
     had_node: BTreeSet<u64>,
     without_since: BTreeMap<u64, Instant>,
 }
 
-impl Roster {
+impl MembershipReconciler {
     /// The other members that are gone for good.
     fn gone(&mut self, others: &[Member], nodes: &BTreeSet<String>, now: Instant) -> Vec<u64> {
         let mut gone = Vec::new();
@@ -45,7 +45,7 @@ async fn nodes_of(members: &[Member], nodes: &Api<Node>) -> Result<BTreeSet<Stri
 }
 
 pub async fn keep(engine: Engine, client: Client) {
-    let (all, mut roster) = (Api::<Node>::all(client), Roster::default());
+    let (all, mut roster) = (Api::<Node>::all(client), MembershipReconciler::default());
     loop {
         tokio::time::sleep(LOOK_AGAIN).await;
         let Some(status) = engine.raft_status() else { continue };
@@ -80,7 +80,7 @@ mod tests {
         let member = |id, name: &str| Member { id, name: name.into(), ..Member::default() };
         let others = [member(2, "b"), member(3, "c")];
         let start = base::clock::monotonic();
-        let mut roster = Roster::default();
+        let mut roster = MembershipReconciler::default();
         let mut look = |nodes: &[&str], after_s| {
             let nodes = nodes.iter().map(|name| (*name).to_owned()).collect();
             roster.gone(&others, &nodes, start + Duration::from_secs(after_s))

@@ -5,7 +5,6 @@ use std::io::Cursor;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use base::Order;
 use kubelet::runtime::containerd::{PINNED, is_pinned};
 use serde_json::json;
 
@@ -84,7 +83,7 @@ fn program_archive(program: &Path, build_id: Option<Entry<'static>>) -> Result<V
     let mut files = vec![filter.clone()];
     files.extend(host::programs::libraries(&filter)?);
     files.extend(host::programs::libraries(program)?);
-    files.order();
+    files.sort();
     files.dedup();
     let mut entries = vec![
         Entry::Folder("etc", 0o755),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use base::Order;
 use client::Client;
 use sha2::{Digest, Sha256};
 
@@ -34,7 +33,7 @@ pub async fn run(client: &Client, node: &str, manifests: ByFile<Manifest>) -> By
         let record = in_time(begin).await;
         records.insert(file, record);
     }
-    queue.order_by_key(|(_, id, _)| id.phase());
+    queue.sort_by_key(|(_, id, _)| id.phase());
     let mut applier = Applier::new(client);
     for (file, id, object) in queue {
         if let Err(error) = in_time(applier.apply(&file, &id, object)).await

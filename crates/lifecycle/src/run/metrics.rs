@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use base::scrape::{Family, Kind};
 use base::{Boxed, Tasks};
 use client::Client;
 use futures::FutureExt;
@@ -62,9 +63,7 @@ impl Source {
         const GAUGE: &str = "leader_election_master_status";
         let current = self.0.lock().clone();
         let (is_leader, own) = (u8::from(current.is_some()), current.map(|metrics| metrics()).transpose()?.unwrap_or_default());
-        Ok(format!(
-            "# HELP {GAUGE} 1 on the leader, 0 on standby.\n# TYPE {GAUGE} gauge\n{GAUGE}{{name=\"{component}\"}} {is_leader}\n{own}"
-        ))
+        Ok(Family::single(GAUGE, Kind::GAUGE, "1 on the leader, 0 on standby.", &[("name", component)], is_leader.into()) + &own)
     }
 }
 

@@ -12,7 +12,6 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use base::Order;
 use ipnet::IpNet;
 use rustix::fs::{FlockOperation, flock};
 
@@ -128,7 +127,7 @@ impl Ipam {
             Some((since, *ip, mappings))
         };
         let mut ports: Vec<_> = self.taken.iter().filter_map(read).collect();
-        ports.order_by_key(|(since, ip, _)| (*since, *ip));
+        ports.sort_by_key(|(since, ip, _)| (*since, *ip));
         ports.into_iter().map(|(_, ip, mappings)| (ip, mappings)).collect()
     }
 

@@ -3,16 +3,16 @@
 
 pub mod attach;
 pub mod config;
+pub mod directories;
 pub mod ipam;
 pub mod loopback;
-pub mod place;
 pub mod ports;
 pub mod result;
 
 use serde_json::json;
 
 use self::config::NetConf;
-pub use self::place::install;
+pub use self::directories::install;
 
 /// What the runtime says in environment variables.
 #[derive(Clone, Debug, Default)]

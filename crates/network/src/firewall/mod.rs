@@ -8,7 +8,6 @@ mod rules;
 
 use std::fmt;
 
-use base::Order;
 use host::filter::{BaseChain, Contents, Hook};
 use host::ruleset::Family;
 use host::{Error, Net};
@@ -159,7 +158,7 @@ fn pods_have_ipv6(net: &dyn Net) -> Result<bool, Error> {
 fn foreign_chains(net: &dyn Net) -> Result<Vec<BaseChain>, Error> {
     let mut chains = net.base_chains()?;
     chains.retain(|chain| !HARMLESS.contains(&chain.table.as_str()));
-    chains.order();
+    chains.sort();
     Ok(chains)
 }
 

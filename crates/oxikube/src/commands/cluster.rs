@@ -147,7 +147,7 @@ pub async fn run(command: Command, umask: Mode) -> Result<()> {
         Command::Partition { name, heal: true, .. } => change(&name, Request::Heal).await,
         Command::Partition { name, nodes, .. } => change(&name, Request::Partition(nodes)).await,
         Command::Supervise { name } => {
-            crate::signals::tune_memory(&base::Tasks::new());
+            crate::memory::trim_periodically(&base::Tasks::new());
             disposable::supervise(&name).await
         }
         Command::NodeInit { root } => disposable::node_init(&root).await,

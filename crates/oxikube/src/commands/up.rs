@@ -41,7 +41,7 @@ pub async fn run<const IS_JOIN: bool>(options: Options<IS_JOIN>) -> Result<()> {
         _ => Mode::Background,
     };
     if mode == Mode::Foreground {
-        crate::signals::tune_memory(&base::Tasks::new());
+        crate::memory::trim_periodically(&base::Tasks::new());
     }
     let (layout, changes) = (options.directories.layout(), options.settings.0);
     let request = Request { layout, is_join: IS_JOIN, config_file: options.config, ignore_file: options.stored, changes, mode };

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::Order;
 use host::ruleset::{Chain, Family, Ruleset, Set, Table};
 use ipnet::IpNet;
 
@@ -153,7 +152,7 @@ impl<'a> Compiler<'a> {
         let used = |e: &&&Endpoint| (cluster_chain && usable.cluster.contains(e)) || (local_chain && usable.local.contains(e));
         let used: Vec<&Endpoint> = {
             let mut list: Vec<&Endpoint> = usable.cluster.iter().chain(&usable.local).filter(used).copied().collect();
-            list.order();
+            list.sort();
             list.dedup();
             list
         };

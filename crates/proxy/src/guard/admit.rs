@@ -6,7 +6,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use base::Order;
 use host::Port;
 use ipnet::IpNet;
 
@@ -50,7 +49,7 @@ struct Admission<'a> {
 
 /// Returns the Services without what they may not have. `owners` carries over from one call to the next.
 pub fn admit(mut services: Vec<ServicePort>, surroundings: &Surroundings<'_>, owners: &mut Owners) -> (Vec<ServicePort>, Vec<Complaint>) {
-    services.order_by_key(|service| service.created);
+    services.sort_by_key(|service| service.created);
     let mut admission = Admission { surroundings, node_ports: HashMap::new(), owners: Owners::new(), complaints: Vec::new() };
     services.iter_mut().for_each(|service| admission.node_port(service));
     for service in &mut services {

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::meta::v1::Time;
-use base::Order;
 use client::ObjectKey;
 use tokio::time::Instant;
 
@@ -151,13 +150,13 @@ impl Placer {
             let is_group = groups::of(&pod.pod).is_some();
             units.push(Unit { worth: (false, own, is_group, pods.len(), Reverse(oldest.unwrap_or_default())), pods });
         }
-        units.order_by(|one, other| other.worth.cmp(&one.worth));
+        units.sort_by(|one, other| other.worth.cmp(&one.worth));
         let in_order: Vec<Arc<PodInfo>> = units.iter().flat_map(|unit| &unit.pods).map(|(pod, _)| pod.clone()).collect();
         let mut violations = self.cluster.budgets.violations(&in_order).into_iter();
         for unit in &mut units {
             unit.worth.0 = violations.by_ref().take(unit.pods.len()).fold(false, |any, one| any | one);
         }
-        units.order_by(|one, other| other.worth.cmp(&one.worth));
+        units.sort_by(|one, other| other.worth.cmp(&one.worth));
         units
     }
 }

@@ -13,7 +13,7 @@ use super::*;
 use crate::config::ConfigFile;
 use crate::placer::Rules;
 
-struct Played {
+struct FakeCluster {
     placer: Placer,
     now: Instant,
 }
@@ -39,7 +39,7 @@ fn group(name: &str, min_count: i32) -> Arc<PodGroup> {
     Arc::new(serde_json::from_value(group).unwrap())
 }
 
-impl Played {
+impl FakeCluster {
     fn new(nodes: &[(&str, &str)]) -> Self {
         let features =
             Features::parse(&["GenericWorkload", "GangScheduling", "TopologyAwareWorkloadScheduling"].map(|name| format!("{name}=true")))
@@ -89,7 +89,7 @@ const NO_ROOM: &str = "0/1 nodes are available: 1 Insufficient cpu. no new claim
 
 #[tokio::test(start_paused = true)]
 async fn all_or_none() {
-    let mut played = Played::new(&[("a", "2")]);
+    let mut played = FakeCluster::new(&[("a", "2")]);
     played.add(&["1", "2", "3"], "g", &json!({}));
     assert_eq!(played.decide(false), [""; 0], "the group does not exist");
     played.placer.group_changed(&Delta::Added(group("g", 3)));
@@ -108,7 +108,7 @@ async fn all_or_none() {
 
 #[tokio::test(start_paused = true)]
 async fn a_group_waits_until_it_is_complete() {
-    let mut played = Played::new(&[("a", "9")]);
+    let mut played = FakeCluster::new(&[("a", "9")]);
     played.placer.group_changed(&Delta::Added(group("g", 2)));
     played.add(&["1"], "g", &json!({}));
     assert_eq!(played.decide(false), [""; 0]);
@@ -125,7 +125,7 @@ async fn a_group_waits_until_it_is_complete() {
 #[tokio::test(start_paused = true)]
 async fn nobody_goes_for_a_group_that_does_not_fit() {
     let important = json!({ "priority": 10 });
-    let mut played = Played::new(&[("a", "3")]);
+    let mut played = FakeCluster::new(&[("a", "3")]);
     played.add(&["old1", "old2"], "", &json!({}));
     assert_eq!(played.decide(false), ["old1: a", "old2: a"]);
     played.placer.group_changed(&Delta::Added(group("big", 4)));
@@ -151,7 +151,7 @@ async fn nobody_goes_for_a_group_that_does_not_fit() {
 /// With extenders each pod is decided on alone, and waits at Permit for the others.
 #[tokio::test(start_paused = true)]
 async fn permit_waits_and_gives_up() {
-    let mut played = Played::new(&[("a", "9")]);
+    let mut played = FakeCluster::new(&[("a", "9")]);
     played.placer.group_changed(&Delta::Added(group("g", 2)));
     played.add(&["1", "2"], "g", &json!({}));
     assert_eq!(played.decide(true), ["1: a", "2: a"]);
@@ -173,7 +173,7 @@ async fn permit_waits_and_gives_up() {
 
 #[tokio::test(start_paused = true)]
 async fn one_scheduler_for_all() {
-    let mut played = Played::new(&[("a", "9")]);
+    let mut played = FakeCluster::new(&[("a", "9")]);
     played.placer.group_changed(&Delta::Added(group("g", 2)));
     let one = |name: &str| QueuedPod::new(Arc::new(PodInfo::new(pod(name, "g", json!({ "schedulerName": name })))), played.now);
     let fault = different_schedulers(&[one("x"), one("y")]).unwrap();
@@ -194,7 +194,7 @@ async fn a_group_stays_in_one_rack() {
         Arc::make_mut(&mut group).spec.scheduling_constraints = Some(constraints);
         Delta::Added(group)
     };
-    let mut played = Played::new(&[("nowhere", "9")]);
+    let mut played = FakeCluster::new(&[("nowhere", "9")]);
     for (name, cpu, rack) in [("a1", "1", "a"), ("a2", "1", "a"), ("b1", "2", "b"), ("b2", "1", "b")] {
         played.placer.node_changed(&rack_node(name, cpu, rack));
     }
@@ -218,7 +218,7 @@ async fn a_group_stays_in_one_rack() {
 #[tokio::test(start_paused = true)]
 async fn room_is_made_for_a_whole_group() {
     for (size, victims) in [(2, ["-x", "-y"]), (3, ["-1", "-2"])] {
-        let mut played = Played::new(&[("a", "2"), ("b", "2")]);
+        let mut played = FakeCluster::new(&[("a", "2"), ("b", "2")]);
         played.placer.cluster.groups.make_room = true;
         let mut pair = group("pair", 2);
         Arc::make_mut(&mut pair).spec.disruption_mode = Some("PodGroup".into());
@@ -263,7 +263,7 @@ async fn room_is_made_for_a_whole_group() {
 
 #[tokio::test(start_paused = true)]
 async fn room_that_was_kept_for_a_group_in_vain_is_for_others() {
-    let mut played = Played::new(&[("a", "1")]);
+    let mut played = FakeCluster::new(&[("a", "1")]);
     let mut guest = pod("1", "g", json!({ "priority": 10 }));
     Arc::make_mut(&mut guest).status.get_or_insert_default().nominated_node_name = Some("a".into());
     played.placer.pod_changed(&Delta::Added(guest));

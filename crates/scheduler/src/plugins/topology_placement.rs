@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Order;
 use client::ObjectKey;
 
 use crate::framework::{Events, Plugin, Points};
@@ -67,7 +66,7 @@ impl Plugin for TopologyPlacement {
             domains.retain(|name, _| settled.iter().all(|settled| settled.as_ref() == Some(name)));
         }
         let mut domains: Vec<Domain> = domains.into_values().collect();
-        domains.order_by_key(|domain| Reverse(domain.fullness()));
+        domains.sort_by_key(|domain| Reverse(domain.fullness()));
         Some(domains.into_iter().map(|domain| domain.nodes).collect())
     }
 }

@@ -10,7 +10,6 @@ use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use api::selector::Selector;
 use api::storage::v1::StorageClass;
 use api::volumes::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotate, annotation, volume_name, volume_spec};
-use base::Order;
 
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreBind, PreFilter, Refusal, Rejection, VolumeWrite};
 use crate::state::affinity::NodeAffinity;
@@ -109,7 +108,7 @@ impl Needs {
                         None => !taken.contains(volume.metadata.name.as_deref().unwrap_or_default()),
                     });
                     // Unlike the controller's choice, this one goes by size alone.
-                    fitting.order_by_cached_key(|volume| volumes::capacity(volume));
+                    fitting.sort_by_cached_key(|volume| volumes::capacity(volume));
                     let volumes = fitting.into_iter().map(|volume| (volume.clone(), place(volume))).collect();
                     let (room, promised) = (room(claim, class, known), own.map(|own| own.node.clone()));
                     needs.waiting.push(Waiting { claim: claim.clone(), volumes, class: class.clone(), room, promised });
@@ -121,7 +120,7 @@ impl Needs {
         if is_unbound {
             return Err("pod has unbound immediate PersistentVolumeClaims".into());
         }
-        needs.waiting.order_by_key(|waiting| volumes::requested(&waiting.claim));
+        needs.waiting.sort_by_key(|waiting| volumes::requested(&waiting.claim));
         Ok(needs)
     }
 

@@ -22,8 +22,8 @@ use super::selection::{Namespaces, Selection};
 use super::tally::{Tallies, Tally};
 use super::topology::{Topologies, Topology, TopologyId};
 use super::volumes::Volumes;
-use crate::looks::{Looks, asks_the_same};
-use crate::worth::{Worth, Worths, requests_the_same};
+use crate::filter_cache::{FilterCache, asks_the_same};
+use crate::score_cache::{NodeScores, ScoreCache, requests_the_same};
 
 /// Topology keys that are followed without being needed.
 const MAX_TOPOLOGIES: usize = 256;
@@ -46,10 +46,10 @@ pub struct Cache {
     nominations: Nominations,
     journal: Journal,
     /// What was found out for pods that fit nowhere.
-    pub looks: Looks,
-    pub worths: Worths,
+    pub looks: FilterCache,
+    pub score_cache: ScoreCache,
     /// Nodes that filters have let through are worth something here.
-    pub passes: Worths,
+    pub passes: ScoreCache,
     pub tallies: Tallies,
     /// How many nodes have taints that pods would rather avoid.
     disliked: usize,
@@ -285,13 +285,13 @@ impl Cache {
         &self.journal
     }
 
-    /// What nodes are worth for such a pod, as far as it is known; to be put back into `worths`.
-    pub fn take_worth(&mut self, pod: &Arc<PodInfo>) -> Worth {
-        self.worths.take(pod, requests_the_same, &self.journal, self.nodes.len())
+    /// What nodes are worth for such a pod, as far as it is known; to be put back into `score_cache`.
+    pub fn take_worth(&mut self, pod: &Arc<PodInfo>) -> NodeScores {
+        self.score_cache.take(pod, requests_the_same, &self.journal, self.nodes.len())
     }
 
     /// The nodes that such a pod is known to fit, by filters that look at the single node; to be put back into `passes`.
-    pub fn take_passes(&mut self, pod: &Arc<PodInfo>) -> Worth {
+    pub fn take_passes(&mut self, pod: &Arc<PodInfo>) -> NodeScores {
         self.passes.take(pod, asks_the_same, &self.journal, self.nodes.len())
     }
 

@@ -34,7 +34,7 @@ impl QueuedPod {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum SubQueue {
     Active,
     Backoff(Instant),
     /// Something went wrong at the last attempt: it is not tried earlier, even if nobody else wants to be.
@@ -46,7 +46,7 @@ enum Place {
 
 struct Entry {
     queued: QueuedPod,
-    place: Place,
+    place: SubQueue,
     /// Tells live heap items from those that were overtaken.
     turn: u64,
     /// Others are being driven away for it. Says whether an event came meanwhile that may help.
@@ -117,21 +117,21 @@ impl Queue {
         }
     }
 
-    fn put(&mut self, queued: QueuedPod, place: Place, held: Option<bool>) {
+    fn put(&mut self, queued: QueuedPod, place: SubQueue, held: Option<bool>) {
         self.turns += 1;
         let (uid, turn) = (queued.pod.uid.clone(), self.turns);
-        if place == Place::Active {
+        if place == SubQueue::Active {
             self.active.push(Turn { priority: queued.pod.priority, since: Reverse(queued.again), turn, uid: uid.clone() });
         }
         if let Some(due) = self.due(place) {
             self.timers.push(Reverse((due, turn, uid.clone())));
         }
-        if let Place::Backoff(until) = place
+        if let SubQueue::Backoff(until) = place
             && self.is_eager
         {
             self.early.push(Reverse((until, turn, uid.clone())));
         }
-        if let Place::Unschedulable(_) = place {
+        if let SubQueue::Unschedulable(_) = place {
             for plugin in plugins(&queued) {
                 self.waiting.entry(plugin).or_default().insert(uid.clone());
             }
@@ -140,11 +140,11 @@ impl Queue {
     }
 
     /// When a place is left by time alone.
-    fn due(&self, place: Place) -> Option<Instant> {
+    fn due(&self, place: SubQueue) -> Option<Instant> {
         match place {
-            Place::Backoff(until) | Place::Paused(until) => Some(until),
-            Place::Unschedulable(since) => Some(since + self.max_unschedulable),
-            Place::Active | Place::Gated => None,
+            SubQueue::Backoff(until) | SubQueue::Paused(until) => Some(until),
+            SubQueue::Unschedulable(since) => Some(since + self.max_unschedulable),
+            SubQueue::Active | SubQueue::Gated => None,
         }
     }
 
@@ -154,7 +154,7 @@ impl Queue {
             // After a burst.
             self.pods.shrink_to(1024);
         }
-        if let Place::Unschedulable(_) = entry.place {
+        if let SubQueue::Unschedulable(_) = entry.place {
             for plugin in plugins(&entry.queued) {
                 if let Some(pods) = self.waiting.get_mut(plugin) {
                     pods.remove(uid);
@@ -166,7 +166,7 @@ impl Queue {
 
     /// A new pod. `gated`: a PreEnqueue plugin holds it back.
     pub fn add(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) {
-        self.put(QueuedPod::new(pod, now), if gated { Place::Gated } else { Place::Active }, None);
+        self.put(QueuedPod::new(pod, now), if gated { SubQueue::Gated } else { SubQueue::Active }, None);
     }
 
     /// The pod changed: new facts, same history. A change of the pod itself may make it schedulable, so it is tried again.
@@ -175,9 +175,9 @@ impl Queue {
             return self.add(pod, gated, now);
         };
         let place = match (gated, entry.place) {
-            (true, _) => Place::Gated,
-            (false, Place::Gated) => Place::Active,
-            (false, Place::Unschedulable(_)) if retry && entry.held.is_none() => self.after_backoff(&entry.queued, now),
+            (true, _) => SubQueue::Gated,
+            (false, SubQueue::Gated) => SubQueue::Active,
+            (false, SubQueue::Unschedulable(_)) if retry && entry.held.is_none() => self.after_backoff(&entry.queued, now),
             (false, place) => place,
         };
         self.put(QueuedPod { pod, ..entry.queued }, place, entry.held);
@@ -194,7 +194,7 @@ impl Queue {
 
     /// Takes out all of them that may be tried, whether it is their time or not. `None`: others are being driven away for one, and all stay.
     pub fn take_together(&mut self, uids: &[String], now: Instant) -> Option<Vec<QueuedPod>> {
-        let waits = |uid: &&String| self.pods.get(*uid).is_some_and(|entry| entry.place != Place::Gated);
+        let waits = |uid: &&String| self.pods.get(*uid).is_some_and(|entry| entry.place != SubQueue::Gated);
         let uids: Vec<&String> = uids.iter().filter(waits).collect();
         if uids.iter().any(|uid| self.pods[*uid].held.is_some()) {
             return None;
@@ -250,7 +250,7 @@ impl Queue {
             if self.pods.get(&uid).is_some_and(|entry| entry.turn == turn)
                 && let Some(entry) = self.take(&uid)
             {
-                self.put(entry.queued, Place::Active, None);
+                self.put(entry.queued, SubQueue::Active, None);
             }
         }
         while self.early.peek().is_some_and(|Reverse((due, ..))| *due <= now) {
@@ -262,14 +262,14 @@ impl Queue {
     pub fn put_unschedulable(&mut self, mut queued: QueuedPod, rejected_by: Vec<&'static str>, held: bool, now: Instant) {
         queued.rejected_by = rejected_by;
         queued.again = now;
-        self.put(queued, Place::Unschedulable(now), held.then_some(false));
+        self.put(queued, SubQueue::Unschedulable(now), held.then_some(false));
     }
 
     /// An error came between: it is tried again after its backoff.
     pub fn put_back(&mut self, mut queued: QueuedPod, now: Instant) {
         queued.again = now;
         let place = match self.after_backoff(&queued, now) {
-            Place::Backoff(until) => Place::Paused(until),
+            SubQueue::Backoff(until) => SubQueue::Paused(until),
             place => place,
         };
         self.put(queued, place, None);
@@ -295,7 +295,7 @@ impl Queue {
     /// Ends the waiting of an unschedulable pod. False where the pod did not wait, or has to wait on.
     pub fn retry(&mut self, uid: &str, now: Instant) -> bool {
         let Some(entry) = self.pods.get_mut(uid) else { return false };
-        let Place::Unschedulable(since) = entry.place else { return false };
+        let SubQueue::Unschedulable(since) = entry.place else { return false };
         if let Some(missed) = &mut entry.held {
             *missed = true;
             return false;
@@ -313,14 +313,14 @@ impl Queue {
         }
     }
 
-    fn after_backoff(&self, queued: &QueuedPod, now: Instant) -> Place {
+    fn after_backoff(&self, queued: &QueuedPod, now: Instant) -> SubQueue {
         self.backoff_from(queued, now, now)
     }
 
     /// Active once the backoff since the last attempt is over.
-    fn backoff_from(&self, queued: &QueuedPod, last_attempt: Instant, now: Instant) -> Place {
+    fn backoff_from(&self, queued: &QueuedPod, last_attempt: Instant, now: Instant) -> SubQueue {
         let until = last_attempt + self.backoff(queued.attempts);
-        if until <= now { Place::Active } else { Place::Backoff(until) }
+        if until <= now { SubQueue::Active } else { SubQueue::Backoff(until) }
     }
 
     /// The initial backoff doubled with each attempt after the first, up to the maximum.
@@ -340,10 +340,10 @@ impl Queue {
         let mut pending = Pending::default();
         for entry in self.pods.values() {
             match entry.place {
-                Place::Active => pending.active += 1,
-                Place::Backoff(_) | Place::Paused(_) => pending.backoff += 1,
-                Place::Unschedulable(_) => pending.unschedulable += 1,
-                Place::Gated => pending.gated += 1,
+                SubQueue::Active => pending.active += 1,
+                SubQueue::Backoff(_) | SubQueue::Paused(_) => pending.backoff += 1,
+                SubQueue::Unschedulable(_) => pending.unschedulable += 1,
+                SubQueue::Gated => pending.gated += 1,
             }
         }
         pending

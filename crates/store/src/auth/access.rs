@@ -1,6 +1,5 @@
 //! Which keys a user may read and write: the ranges of all its roles, merged (server/auth/range_perm_cache.go).
 
-use base::Order;
 use bytes::Bytes;
 
 use super::{Permission, PermissionKind};
@@ -72,7 +71,7 @@ impl Span {
 impl Spans {
     fn merged<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Self {
         let mut all: Vec<Span> = ranges.filter_map(Span::of).collect();
-        all.order_by(|a, b| a.start.cmp(&b.start));
+        all.sort_by(|a, b| a.start.cmp(&b.start));
         let mut merged: Vec<Span> = Vec::with_capacity(all.len());
         for span in all {
             match merged.last_mut() {

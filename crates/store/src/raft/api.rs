@@ -15,10 +15,10 @@ use super::recover::{Recovered, recover};
 use super::serve::{Handle, Loop};
 use super::{Member, MemberChange, MemberOptions, RaftStatus, Role, Transport};
 use crate::auth::Identity;
+use crate::checkpointer::Checkpointer;
 use crate::commit::Sink;
 use crate::disk::{Files, Folder, Lock};
 use crate::engine::Engine;
-use crate::keeper::Keeper;
 use crate::kv::{KvError, LeaseStatus};
 use crate::options::EngineOptions;
 use crate::recovery;
@@ -73,13 +73,13 @@ impl Engine {
         let options = options.fitted_to(dir).map_err(cannot)?;
         let lock = Lock::take(dir)?;
         let log_files = Arc::new(Folder::open(&dir.join("wal")).map_err(cannot)?);
-        let Recovered { replica, keeper } = begin(files, log_files, &options, member, transport, 0)?;
-        let (shared, desk) = (replica.shared.clone(), replica.keeper.clone());
+        let Recovered { replica, checkpointer } = begin(files, log_files, &options, member, transport, 0)?;
+        let (shared, mailbox) = (replica.shared.clone(), replica.checkpointer.clone());
         let (work, handle) = Loop::new(replica, &options);
         recovery::spawn("store-member", "store member", tasks, move |healthy| {
             tokio::runtime::Handle::current().block_on(work.run(healthy));
         })?;
-        recovery::spawn("store-keeper", "store keeper", tasks, move |healthy| Keeper::run(keeper, &desk, healthy, lock))?;
+        recovery::spawn("store-keeper", "store keeper", tasks, move |healthy| Checkpointer::run(checkpointer, &mailbox, healthy, lock))?;
         Ok(Self::start_member(shared, Sink::Member(Box::new(handle)), options))
     }
 
@@ -146,12 +146,12 @@ impl Engine {
 
     /// Where the member stands; `None` for a store that is no member.
     pub fn raft_status(&self) -> Option<RaftStatus> {
-        Some(self.sink().member()?.board.status())
+        Some(self.sink().member()?.shared_status.status())
     }
 
     /// Changes whenever leader, role, `is_learner` or `stopped` change.
     pub fn raft_changes(&self) -> Option<tokio::sync::watch::Receiver<RaftStatus>> {
-        Some(self.sink().member()?.board.changes())
+        Some(self.sink().member()?.shared_status.changes())
     }
 
     /// Resolves when everything that was acknowledged anywhere in the cluster before the call is applied here: linearizable reads of this member's state
@@ -244,7 +244,7 @@ impl Engine {
         member.check_open()?;
         // Nobody looks again later, and whoever does not lead may be behind: authentication may be on already, or a role be taken away.
         let mut refused = Ok(());
-        if member.board.status().role != Role::Leader {
+        if member.shared_status.status().role != Role::Leader {
             tokio::select! {
                 biased;
                 reached = member.read_barrier() => reached?,
@@ -259,7 +259,7 @@ impl Engine {
     /// Resolves when there is no leader and this member sees that the changes would be refused: nobody should wait for an election that may never end.
     async fn refused_without_leader(&self, changes: &[MemberChange]) -> KvError {
         if let Ok(member) = self.member_handle()
-            && member.board.changes().wait_for(|status| status.leader == 0).await.is_ok()
+            && member.shared_status.changes().wait_for(|status| status.leader == 0).await.is_ok()
             && let Err(error) = check_majority(&member.options, &*member.transport, &self.members(), changes)
         {
             return error;
@@ -282,11 +282,11 @@ impl Engine {
 
     async fn ask_leader(&self, question: &Question) -> Result<Option<LeaseStatus>, KvError> {
         let member = self.member_handle()?;
-        let mut changes = member.board.changes();
+        let mut changes = member.shared_status.changes();
         let until = base::clock::monotonic() + member.options.request_timeout();
         loop {
             member.check_open()?;
-            let leader = member.board.status().leader;
+            let leader = member.shared_status.status().leader;
             let answer = if leader == 0 {
                 Err(KvError::NoLeader)
             } else if leader == member.options.member_id {
@@ -318,10 +318,10 @@ impl Engine {
         member: MemberOptions,
         transport: Arc<dyn Transport>,
         now_ms: u64,
-    ) -> Result<(Self, Loop, Arc<parking_lot::Mutex<Keeper>>), KvError> {
-        let Recovered { replica, keeper } = begin(files, log_files, &options, member, transport, now_ms)?;
+    ) -> Result<(Self, Loop, Arc<parking_lot::Mutex<Checkpointer>>), KvError> {
+        let Recovered { replica, checkpointer } = begin(files, log_files, &options, member, transport, now_ms)?;
         let shared = replica.shared.clone();
         let (work, handle) = Loop::new(replica, &options);
-        Ok((Self::start_member(shared, Sink::Member(Box::new(handle)), options), work, keeper))
+        Ok((Self::start_member(shared, Sink::Member(Box::new(handle)), options), work, checkpointer))
     }
 }

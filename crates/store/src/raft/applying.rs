@@ -40,7 +40,7 @@ impl Replica {
         self.apply_batch(&mut batch, &mut owners)?;
         if self.uncheckpointed_bytes >= self.checkpoint_bytes {
             self.uncheckpointed_bytes = 0;
-            self.keeper.order_checkpoint();
+            self.checkpointer.order_checkpoint();
         }
         Ok(())
     }
@@ -77,7 +77,7 @@ impl Replica {
         }
         news.publish();
         if compacts {
-            self.keeper.order_sweep();
+            self.checkpointer.order_sweep();
         }
         if moves {
             self.members_changed()?;
@@ -98,7 +98,7 @@ impl Replica {
         let mut change = ConfChangeV2::default();
         change.merge_from_bytes(&entry.data).map_err(|error| unclear(error.to_string()))?;
         // Whoever reads without asking must ask from here on; the end of the turn looks again.
-        self.board.set_alone(false);
+        self.shared_status.set_alone(false);
         self.lead.forget();
         let mut state = self.shared.state.write();
         state.applied_index = entry.index;

@@ -44,8 +44,8 @@ pub fn member(data: &[u8]) {
             13 => now_ms += 40 * (1 + rest.len() as u64),
             14 => sent.push(Ok(chunks::seal([&[0; 4][..], rest].concat()))),
             15 => {
-                let keeper = replica.snapshots.keeper.clone();
-                let receiver = Receiver::new(OWN, replica.shared.clone(), replica.keeper.clone(), &keeper, engine_options());
+                let checkpointer = replica.snapshots.checkpointer.clone();
+                let receiver = Receiver::new(OWN, replica.shared.clone(), replica.checkpointer.clone(), &checkpointer, engine_options());
                 inputs.extend(receiver.unasked(LEADER, &mut std::mem::take(&mut sent).into_iter()).ok().map(Input::SnapshotCame));
             }
             16 => {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use raft::eraftpb::{HardState, Message, MessageType};
 use tokio::sync::oneshot;
 
-use super::board::Board;
 use super::core::{Core, Step};
 use super::journal::Journal;
 use super::lead::Lead;
@@ -16,10 +15,11 @@ use super::message;
 use super::proposals::{Owner, Pending, Proposals};
 use super::reads::{LeaseAsk, Read, Reads};
 use super::receiving::Incoming;
+use super::shared_status::SharedStatus;
 use super::snapshots::Snapshots;
 use super::{Member, MemberChange, MemberOptions, Role, Transport};
+use crate::checkpointer::Mailbox;
 use crate::commit::{Answer, Proposal};
-use crate::keeper::Desk;
 use crate::kv::KvError;
 use crate::planted::planted;
 use crate::watch::Shared;
@@ -56,10 +56,10 @@ pub(super) struct Transfer {
 /// One member, between two turns.
 pub(crate) struct Replica {
     pub shared: Arc<Shared>,
-    pub board: Arc<Board>,
+    pub shared_status: Arc<SharedStatus>,
     pub(super) core: Core,
     pub(super) journal: Journal,
-    pub(super) keeper: Arc<Desk>,
+    pub(super) checkpointer: Arc<Mailbox>,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) options: MemberOptions,
     pub(super) snapshots: Snapshots,
@@ -90,7 +90,7 @@ pub(super) struct Parts {
     pub shared: Arc<Shared>,
     pub core: Core,
     pub journal: Journal,
-    pub keeper: Arc<Desk>,
+    pub checkpointer: Arc<Mailbox>,
     pub transport: Arc<dyn Transport>,
     pub options: MemberOptions,
     pub snapshots: Snapshots,
@@ -102,10 +102,11 @@ pub(super) struct Parts {
 
 impl Replica {
     pub(super) fn new(parts: Parts, now_ms: u64) -> Result<Self, KvError> {
-        let Parts { shared, core, journal, keeper, transport, options, snapshots, life, uncheckpointed_bytes, checkpoint_bytes } = parts;
+        let Parts { shared, core, journal, checkpointer, transport, options, snapshots, life, uncheckpointed_bytes, checkpoint_bytes } =
+            parts;
         let applied = shared.state.read().applied_index;
         let mut replica = Self {
-            board: Arc::new(Board::new(&options)),
+            shared_status: Arc::new(SharedStatus::new(&options)),
             proposals: Proposals::new(options.member_id, life),
             reads: Reads::new(options.member_id, life),
             lead: Lead::new(&options, now_ms),
@@ -126,7 +127,7 @@ impl Replica {
             shared,
             core,
             journal,
-            keeper,
+            checkpointer,
             transport,
             options,
             snapshots,
@@ -413,7 +414,7 @@ impl Replica {
             let _ = transfer.reply.send(Err(reason.clone()));
         }
         self.snapshots.refuse_incoming(&reason);
-        self.board.set_alone(false);
+        self.shared_status.set_alone(false);
         self.stopped = Some(reason);
         self.publish_status();
     }
@@ -436,7 +437,7 @@ impl Replica {
         };
         // Whoever is the only voter and knows that it leads has every acknowledged write applied: it acknowledged it. So it can be read while its disk is full.
         let alone = self.stopped.is_none() && self.core.leads_for_sure() && self.is_alone();
-        self.board.publish(status, alone);
+        self.shared_status.publish(status, alone);
     }
 }
 

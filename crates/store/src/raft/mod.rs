@@ -2,13 +2,12 @@
 //!
 //! From the inside out: `core` is Raft itself (the `raft` crate) without clock and disk, over `log`, the kept part of the log. `member` drives it: one
 //! synchronous function `turn(inputs, now_ms)` persists what must be (`journal`), applies what is committed (`applying`) and answers. Requests go in by
-//! `proposing`, what time brings is `tending`'s. `serve` runs `turn` on a thread, `api` turns calls into inputs, `board` shows how the member stands. Between
+//! `proposing`, what time brings is `tending`'s. `serve` runs `turn` on a thread, `api` turns calls into inputs, `shared_status` shows how the member stands. Between
 //! members travel `message`s, `questions` and `snapshots`, these as `chunks`, which `receiving` takes in; on disk stand `records`, from which `recover` starts; `cluster` is who the members are,
 //! `reconfigure` whether they may change, `lead` how long a leader need not ask whether it still is one, `forced` what becomes of the last one that is left. Must never read a clock below `serve`: time comes in as milliseconds.
 
 mod api;
 mod applying;
-mod board;
 mod chunks;
 pub(crate) mod cluster;
 mod core;
@@ -31,6 +30,7 @@ mod reconfigure;
 pub(crate) mod records;
 mod recover;
 pub(crate) mod serve;
+mod shared_status;
 mod slog_to_tracing;
 mod snapshots;
 mod tending;

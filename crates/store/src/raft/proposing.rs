@@ -21,8 +21,8 @@ impl Replica {
         }
         let mut full = self.journal.reserve().err();
         if full == Some(KvError::NoSpace) {
-            self.keeper.run_short(std::mem::take(&mut self.uncheckpointed_bytes) > 0);
-        } else if self.keeper.is_short() {
+            self.checkpointer.run_short(std::mem::take(&mut self.uncheckpointed_bytes) > 0);
+        } else if self.checkpointer.is_short() {
             full = Some(KvError::NoSpace);
         }
         let mut numbers = Vec::with_capacity(batch.len());

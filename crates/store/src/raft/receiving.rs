@@ -19,8 +19,8 @@ use super::message;
 use super::serve::Handle;
 use crate::checkpoint::staged::record;
 use crate::checkpoint::{Checkpoint, Loaded, Meta, Saved};
+use crate::checkpointer::{Checkpointer, Mailbox};
 use crate::engine::closed;
-use crate::keeper::{Desk, Keeper};
 use crate::kv::{KeyValue, KvError};
 use crate::options::EngineOptions;
 use crate::order::Packed;
@@ -95,9 +95,9 @@ impl Incoming {
 pub(crate) struct Receiver {
     member: u64,
     shared: Arc<Shared>,
-    desk: Arc<Desk>,
+    mailbox: Arc<Mailbox>,
     /// Of a member that is closed nothing is left.
-    keeper: Weak<Mutex<Keeper>>,
+    checkpointer: Weak<Mutex<Checkpointer>>,
     options: EngineOptions,
     is_busy: AtomicBool,
 }
@@ -116,8 +116,14 @@ fn bad(reason: &str) -> KvError {
 }
 
 impl Receiver {
-    pub fn new(member: u64, shared: Arc<Shared>, desk: Arc<Desk>, keeper: &Arc<Mutex<Keeper>>, options: EngineOptions) -> Self {
-        Self { member, shared, desk, keeper: Arc::downgrade(keeper), options, is_busy: AtomicBool::new(false) }
+    pub fn new(
+        member: u64,
+        shared: Arc<Shared>,
+        mailbox: Arc<Mailbox>,
+        checkpointer: &Arc<Mutex<Checkpointer>>,
+        options: EngineOptions,
+    ) -> Self {
+        Self { member, shared, mailbox, checkpointer: Arc::downgrade(checkpointer), options, is_busy: AtomicBool::new(false) }
     }
 
     /// Takes what `from` sends; returns when the member has it, or has no use for it. Blocks on the disk and on the network.
@@ -126,10 +132,10 @@ impl Receiver {
             return Err(KvError::Unavailable("another snapshot is coming in".into()));
         }
         let _busy = Busy(&self.is_busy);
-        let keeper = self.keeper.upgrade().ok_or_else(closed)?;
-        let (message, staged) = self.stage(&keeper, from, chunks)?;
+        let checkpointer = self.checkpointer.upgrade().ok_or_else(closed)?;
+        let (message, staged) = self.stage(&checkpointer, from, chunks)?;
         // The loop must not wait for a keeper that is at work.
-        let still = self.desk.hold_still(&keeper);
+        let still = self.mailbox.hold_still(&checkpointer);
         let (reply, answer) = oneshot::channel();
         let incoming = Incoming { message, outcome: Outcome::Unneeded(Box::new(staged)), reply };
         member.tell_surely(Input::SnapshotCame(incoming))?;
@@ -139,9 +145,9 @@ impl Receiver {
         match outcome {
             Outcome::Installed(old) => {
                 drop(old);
-                let mut keeper = keeper.lock();
-                keeper.checkpoint.remove_strays();
-                keeper.measure(&self.desk);
+                let mut checkpointer = checkpointer.lock();
+                checkpointer.checkpoint.remove_strays();
+                checkpointer.measure(&self.mailbox);
             }
             Outcome::Unneeded(mut staged) => staged.checkpoint.abandon(),
             Outcome::Refused(error, mut staged) => {
@@ -152,7 +158,7 @@ impl Receiver {
         Ok(())
     }
 
-    fn stage(&self, keeper: &Mutex<Keeper>, from: u64, chunks: Chunks<'_>) -> Result<(Message, Staged), KvError> {
+    fn stage(&self, checkpointer: &Mutex<Checkpointer>, from: u64, chunks: Chunks<'_>) -> Result<(Message, Staged), KvError> {
         let head = match chunks.next() {
             Some(chunk) => match chunks::open(&chunk?).map_err(|error| bad(error.0))? {
                 Chunk::Head(head) => head,
@@ -167,8 +173,8 @@ impl Receiver {
             return Err(KvError::Internal("a snapshot with a message about something else".into()));
         }
         let (mut checkpoint, store) = {
-            let mut keeper = keeper.lock();
-            (keeper.checkpoint.beside(), keeper.saved.store)
+            let mut checkpointer = checkpointer.lock();
+            (checkpointer.checkpoint.beside(), checkpointer.saved.store)
         };
         let meta = Meta { store, applied_index: message.get_snapshot().get_metadata().index, revision, compact_revision };
         let saved = Saved { meta, leases, extras };
@@ -196,8 +202,8 @@ impl Receiver {
 impl Receiver {
     /// What comes to the loop of a state that nobody waits for.
     pub(super) fn unasked(&self, from: u64, chunks: Chunks<'_>) -> Result<Incoming, KvError> {
-        let keeper = self.keeper.upgrade().ok_or_else(closed)?;
-        let (message, staged) = self.stage(&keeper, from, chunks)?;
+        let checkpointer = self.checkpointer.upgrade().ok_or_else(closed)?;
+        let (message, staged) = self.stage(&checkpointer, from, chunks)?;
         Ok(Incoming { message, outcome: Outcome::Unneeded(Box::new(staged)), reply: oneshot::channel().0 })
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::Order;
 use parking_lot::Mutex;
 use raft::eraftpb::{Entry, HardState};
 use rand::rngs::StdRng;
@@ -19,8 +18,8 @@ use super::records::{self, Identity, Recorded, conf_to_raft};
 use super::snapshots::Snapshots;
 use super::{Bootstrap, Member, MemberChange, MemberOptions, Transport};
 use crate::checkpoint::staged;
+use crate::checkpointer::Checkpointer;
 use crate::disk::Files;
-use crate::keeper::Keeper;
 use crate::kv::KvError;
 use crate::options::EngineOptions;
 use crate::planted::planted;
@@ -33,7 +32,7 @@ pub(super) const FIRST_TERM: u64 = 1;
 /// A member as it was when it stopped, and who keeps its checkpoint.
 pub(crate) struct Recovered {
     pub replica: Replica,
-    pub keeper: Arc<Mutex<Keeper>>,
+    pub checkpointer: Arc<Mutex<Checkpointer>>,
 }
 
 /// What the log says, all of it.
@@ -191,22 +190,22 @@ pub(crate) fn recover(
     };
     let life = rng.random();
     let core = Core::new(&core_options, log, rng)?;
-    let (shared, mut keeper, desk) = recovery::serve(restored, journal.segments(), journal.store());
-    keeper.marks = Some(journal.marks());
-    let keeper = Arc::new(Mutex::new(keeper));
+    let (shared, mut checkpointer, mailbox) = recovery::serve(restored, journal.segments(), journal.store());
+    checkpointer.marks = Some(journal.marks());
+    let checkpointer = Arc::new(Mutex::new(checkpointer));
     let parts = Parts {
-        snapshots: Snapshots::new(keeper.clone()),
+        snapshots: Snapshots::new(checkpointer.clone()),
         options: member,
         shared,
         core,
         journal,
-        keeper: desk,
+        checkpointer: mailbox,
         transport,
         life,
         uncheckpointed_bytes: found.bytes,
         checkpoint_bytes: options.checkpoint_wal_bytes,
     };
-    Ok(Recovered { replica: Replica::new(parts, now_ms)?, keeper })
+    Ok(Recovered { replica: Replica::new(parts, now_ms)?, checkpointer })
 }
 
 /// The first records of a member. Those of a new cluster's are the same on each (server/etcdserver/bootstrap.go).
@@ -215,7 +214,7 @@ fn begin(journal: &mut Journal, log: &mut Log, hard: &mut HardState, options: &M
     if let Bootstrap::New(members) = &options.bootstrap {
         check_members(members, options.member_id)?;
         let mut members = members.clone();
-        members.order_by_key(|member| member.id);
+        members.sort_by_key(|member| member.id);
         for (index, member) in (1..).zip(members) {
             // Nobody's name: nobody waits for it.
             let mut context = vec![0; NAME_BYTES];

@@ -8,15 +8,15 @@ use std::time::Duration;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
-use super::board::Board;
 use super::member::{Input, Replica, refuse};
 use super::reads::Read;
 use super::receiving::Receiver;
+use super::shared_status::SharedStatus;
 use super::{MemberOptions, Role, Transport};
 use crate::checkpoint::View;
+use crate::checkpointer::Mailbox;
 use crate::commit::{Answer, Proposal};
 use crate::engine::closed;
-use crate::keeper::Desk;
 use crate::kv::KvError;
 use crate::options::EngineOptions;
 use crate::planted::planted;
@@ -43,8 +43,8 @@ pub(crate) struct Handle {
     /// What must not be lost and is rare: the loop looks here in each turn.
     reports: Arc<Mutex<Vec<Input>>>,
     close: mpsc::Sender<Done>,
-    pub board: Arc<Board>,
-    pub keeper: Arc<Desk>,
+    pub shared_status: Arc<SharedStatus>,
+    pub checkpointer: Arc<Mailbox>,
     pub transport: Arc<dyn Transport>,
     pub options: MemberOptions,
     pub receiver: Receiver,
@@ -57,11 +57,11 @@ pub(crate) struct Handle {
 impl Handle {
     /// Why the member takes no part any more.
     fn ended(&self) -> KvError {
-        self.board.status().stopped.filter(|reason| *reason != KvError::Stopped).unwrap_or_else(closed)
+        self.shared_status.status().stopped.filter(|reason| *reason != KvError::Stopped).unwrap_or_else(closed)
     }
 
     pub fn check_open(&self) -> Result<(), KvError> {
-        if self.requests.is_closed() || self.board.has_stopped() { Err(self.ended()) } else { Ok(()) }
+        if self.requests.is_closed() || self.shared_status.has_stopped() { Err(self.ended()) } else { Ok(()) }
     }
 
     /// Has something done by the loop.
@@ -95,7 +95,7 @@ impl Handle {
     /// Has the member take its turn on this thread: for a lone command the disk is quicker than waking the loop's thread and being woken by it. Gives the
     /// command back where that is not so.
     fn write_here(&self, proposal: Proposal) -> Option<Proposal> {
-        if !self.proposes_one() || !self.board.is_alone() {
+        if !self.proposes_one() || !self.shared_status.is_alone() {
             return Some(proposal);
         }
         let Some(mut seat) = self.replica.try_lock() else { return Some(proposal) };
@@ -128,7 +128,7 @@ impl Handle {
 
     /// See `Engine::read_barrier`.
     pub async fn read_barrier(&self) -> Result<(), KvError> {
-        if self.board.is_alone() || planted!(ReadIndexSkipped) {
+        if self.shared_status.is_alone() || planted!(ReadIndexSkipped) {
             return Ok(());
         }
         self.request(|reply| Input::Read(Read::Barrier(reply))).await
@@ -145,11 +145,11 @@ impl Handle {
 
     /// A leader that goes does not make the others wait for an election (server/etcdserver/server.go, TryTransferLeadershipOnShutdown).
     async fn hand_over(&self) {
-        let status = self.board.status();
+        let status = self.shared_status.status();
         if status.role != Role::Leader || status.stopped.is_some() {
             return;
         }
-        let Some(to) = self.board.successor() else { return };
+        let Some(to) = self.shared_status.successor() else { return };
         if let Err(error) = self.request(|reply| Input::Transfer { to, reply }).await {
             tracing::info!(%error, "cannot transfer leadership before stopping");
         }
@@ -160,7 +160,7 @@ impl Handle {
 pub(crate) struct Loop {
     replica: Seat,
     shared: Arc<Shared>,
-    keeper: Arc<Desk>,
+    checkpointer: Arc<Mailbox>,
     requests: mpsc::Receiver<Input>,
     messages: mpsc::Receiver<Input>,
     reports: Arc<Mutex<Vec<Input>>>,
@@ -169,7 +169,7 @@ pub(crate) struct Loop {
     bytes: usize,
     /// Asked for views at once, so that time that stands still does so meanwhile, too.
     #[cfg(test)]
-    pub keeper_at_hand: Option<Arc<Mutex<crate::keeper::Keeper>>>,
+    pub keeper_at_hand: Option<Arc<Mutex<crate::checkpointer::Checkpointer>>>,
 }
 
 impl Loop {
@@ -178,7 +178,8 @@ impl Loop {
         let (messages, message_inbox) = mpsc::channel(QUEUE_MESSAGES);
         let (close, close_inbox) = mpsc::channel(1);
         let id = replica.options.member_id;
-        let receiver = Receiver::new(id, replica.shared.clone(), replica.keeper.clone(), &replica.snapshots.keeper, options.clone());
+        let receiver =
+            Receiver::new(id, replica.shared.clone(), replica.checkpointer.clone(), &replica.snapshots.checkpointer, options.clone());
         let reports = Arc::new(Mutex::new(Vec::new()));
         let handle = Handle {
             receiver,
@@ -186,8 +187,8 @@ impl Loop {
             messages,
             reports: reports.clone(),
             close,
-            board: replica.board.clone(),
-            keeper: replica.keeper.clone(),
+            shared_status: replica.shared_status.clone(),
+            checkpointer: replica.checkpointer.clone(),
             transport: replica.transport.clone(),
             options: replica.options.clone(),
             shared: replica.shared.clone(),
@@ -196,7 +197,7 @@ impl Loop {
         };
         let this = Self {
             shared: replica.shared.clone(),
-            keeper: replica.keeper.clone(),
+            checkpointer: replica.checkpointer.clone(),
             replica: handle.replica.clone(),
             requests: request_inbox,
             messages: message_inbox,
@@ -256,24 +257,24 @@ impl Loop {
 
     /// A turn of a simulation, which has no keeper's thread: what that would give is taken from the keeper itself.
     #[cfg(test)]
-    pub fn turn_alone(&mut self, now_ms: u64, keeper: &Mutex<crate::keeper::Keeper>) {
+    pub fn turn_alone(&mut self, now_ms: u64, checkpointer: &Mutex<crate::checkpointer::Checkpointer>) {
         self.gather();
         // An error is the end of the member, which says so itself.
         let _ = self.turn(now_ms);
         if self.replica().wants_view() {
-            self.replica().view_made(view_now(keeper));
+            self.replica().view_made(view_now(checkpointer));
             let _ = self.turn(now_ms);
         }
     }
 
     fn order_view(&self) -> oneshot::Receiver<Result<View, KvError>> {
         #[cfg(test)]
-        if let Some(keeper) = &self.keeper_at_hand {
+        if let Some(checkpointer) = &self.keeper_at_hand {
             let (sender, view) = oneshot::channel();
-            let _ = sender.send(view_now(keeper));
+            let _ = sender.send(view_now(checkpointer));
             return view;
         }
-        self.keeper.order_view()
+        self.checkpointer.order_view()
     }
 
     fn end(mut self, done: Option<Done>) {
@@ -287,7 +288,7 @@ impl Loop {
         drop(self.replica.lock().take());
         #[cfg(test)]
         drop(self.keeper_at_hand);
-        self.keeper.order_close(done);
+        self.checkpointer.order_close(done);
     }
 
     fn take(&mut self, input: Input) {
@@ -320,10 +321,10 @@ impl Loop {
 }
 
 #[cfg(test)]
-fn view_now(keeper: &Mutex<crate::keeper::Keeper>) -> Result<View, KvError> {
-    let mut keeper = keeper.lock();
-    keeper.save()?;
-    keeper.checkpoint.view().ok_or_else(closed)
+fn view_now(checkpointer: &Mutex<crate::checkpointer::Checkpointer>) -> Result<View, KvError> {
+    let mut checkpointer = checkpointer.lock();
+    checkpointer.save()?;
+    checkpointer.checkpoint.view().ok_or_else(closed)
 }
 
 #[cfg(test)]

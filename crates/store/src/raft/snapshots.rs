@@ -13,8 +13,8 @@ use super::receiving::Incoming;
 use super::records::conf_to_raft;
 use super::{OutgoingSnapshot, Transport, chunks, message};
 use crate::checkpoint::{Saved, View};
+use crate::checkpointer::Checkpointer;
 use crate::export::SnapshotReader;
-use crate::keeper::Keeper;
 use crate::kv::KvError;
 use crate::planted::planted;
 use crate::watch::Shared;
@@ -37,7 +37,7 @@ struct CatchingUp {
 }
 
 pub(super) struct Snapshots {
-    pub keeper: Arc<Mutex<Keeper>>,
+    pub checkpointer: Arc<Mutex<Checkpointer>>,
     /// A member wants a snapshot.
     wanted: bool,
     /// A view was asked for and has not come.
@@ -50,9 +50,9 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub fn new(keeper: Arc<Mutex<Keeper>>) -> Self {
+    pub fn new(checkpointer: Arc<Mutex<Checkpointer>>) -> Self {
         let catching_up = BTreeMap::new();
-        Self { keeper, wanted: false, asked: false, made: None, incoming: None, catching_up, failed: Vec::new() }
+        Self { checkpointer, wanted: false, asked: false, made: None, incoming: None, catching_up, failed: Vec::new() }
     }
 
     pub fn want(&mut self) {
@@ -145,11 +145,11 @@ impl Snapshots {
         let gone = || KvError::Internal("a state is gone that just came".into());
         let incoming = self.incoming.as_mut().ok_or_else(gone)?;
         let staged = incoming.staged(index).ok_or_else(gone)?;
-        let mut keeper = self.keeper.lock();
-        staged.checkpoint.take_over(&mut keeper.checkpoint)?;
-        std::mem::swap(&mut keeper.checkpoint, &mut staged.checkpoint);
-        keeper.saved = staged.meta;
-        drop(keeper);
+        let mut checkpointer = self.checkpointer.lock();
+        staged.checkpoint.take_over(&mut checkpointer.checkpoint)?;
+        std::mem::swap(&mut checkpointer.checkpoint, &mut staged.checkpoint);
+        checkpointer.saved = staged.meta;
+        drop(checkpointer);
         let mut new = std::mem::take(&mut staged.state);
         let mut state = shared.state.write();
         new.auth.keep_settings(&state.auth);

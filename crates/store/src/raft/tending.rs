@@ -13,7 +13,7 @@ impl Replica {
         self.next_tick_ms = (self.next_tick_ms + heartbeat).max(self.now_ms + heartbeat / 2);
         self.core.tick()?;
         self.expire();
-        self.board.set_successor(self.successor());
+        self.shared_status.set_successor(self.successor());
         self.snapshots.give_up(|id| self.transport.connected_for(id).is_some());
         if self.snapshots.tidy(self.now_ms) {
             self.core.log().withdraw();

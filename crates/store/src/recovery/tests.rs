@@ -71,7 +71,8 @@ impl Simulation {
             drop(start_on(&self.files, &self.log_files));
             self.restart();
         }
-        let Recovered { shared, mut writer, mut keeper } = start_on(&self.files, &self.log_files).expect("a crash never damages the store");
+        let Recovered { shared, mut writer, mut checkpointer } =
+            start_on(&self.files, &self.log_files).expect("a crash never damages the store");
         self.settle(shared.state.read().applied_index);
         assert_same(&shared.state.read(), &self.model);
         self.power_off_after(150);
@@ -80,8 +81,8 @@ impl Simulation {
                 self.files.fail_syncs(true);
             }
             let alive = match self.rng.random_range(0..12) {
-                0 => keeper.save().is_ok(),
-                1 => keeper.save().and_then(|()| keeper.sweep(&|_| ())).is_ok(),
+                0 => checkpointer.save().is_ok(),
+                1 => checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).is_ok(),
                 _ => self.batch(&mut writer),
             };
             if !alive {
@@ -148,17 +149,17 @@ fn crashes_lose_nothing() {
 fn each_step_of_a_save_may_be_the_last() {
     for step in 1.. {
         let (files, log_files) = (SimFiles::new(), SimFiles::new());
-        let Recovered { mut writer, mut keeper, .. } = start_on(&files, &log_files).unwrap();
+        let Recovered { mut writer, mut checkpointer, .. } = start_on(&files, &log_files).unwrap();
         for n in 0..90 {
             put(&mut writer, &(n % 30).to_string()).unwrap();
             if n == 40 {
-                keeper.save().unwrap();
+                checkpointer.save().unwrap();
             }
         }
         send(&mut writer, Command::Compact(80)).unwrap();
         files.power_off_after(step);
-        let done = keeper.save().and_then(|()| keeper.sweep(&|_| ())).is_ok();
-        drop((writer, keeper));
+        let done = checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).is_ok();
+        drop((writer, checkpointer));
         files.outlive_process();
         drop(start_on(&files, &log_files).unwrap());
         for seed in 0..6 {
@@ -193,7 +194,7 @@ fn send(writer: &mut Writer, command: Command) -> Result<(), KvError> {
 #[test]
 fn a_full_disk() {
     let files = SimFiles::new();
-    let Recovered { shared, mut writer, mut keeper } = start(&files).unwrap();
+    let Recovered { shared, mut writer, mut checkpointer } = start(&files).unwrap();
     put(&mut writer, "a").unwrap();
     files.set_free(Some(0));
     let mut key = 0;
@@ -211,10 +212,10 @@ fn a_full_disk() {
     let revision = shared.state.read().revision;
     send(&mut writer, Command::Compact(revision)).unwrap();
     files.set_free(None);
-    keeper.save().and_then(|()| keeper.sweep(&|_| ())).unwrap();
-    keeper.measure(&writer.keeper);
+    checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).unwrap();
+    checkpointer.measure(&writer.checkpointer);
     put(&mut writer, "b").unwrap();
-    drop((writer, keeper));
+    drop((writer, checkpointer));
     let again = start(&files).unwrap();
     assert!(again.shared.state.read().index.get(b"b", Revision::MAX).is_some());
     assert!(again.shared.state.read().index.get(b"a", Revision::MAX).is_none());
@@ -224,12 +225,12 @@ fn a_full_disk() {
 #[test]
 fn a_checkpoint_replaces_the_log() {
     let files = SimFiles::new();
-    let Recovered { shared, mut writer, mut keeper } = start(&files).unwrap();
+    let Recovered { shared, mut writer, mut checkpointer } = start(&files).unwrap();
     for n in 0..200 {
         put(&mut writer, &(n % 10).to_string()).unwrap();
     }
     let before = writer.wal.segments().size_bytes();
-    keeper.save().unwrap();
+    checkpointer.save().unwrap();
     assert!(writer.wal.segments().size_bytes() < before / 4);
     let saved = || {
         let loaded = Checkpoint::open(Arc::new(files.copy()), 4096).unwrap().1.unwrap();
@@ -238,7 +239,7 @@ fn a_checkpoint_replaces_the_log() {
     assert_eq!(saved(), (200, 0));
     let revision = shared.state.read().revision;
     send(&mut writer, Command::Compact(revision)).unwrap();
-    keeper.save().and_then(|()| keeper.sweep(&|_| ())).unwrap();
+    checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).unwrap();
     assert_eq!(saved(), (10, revision));
 }
 
@@ -246,12 +247,12 @@ fn a_checkpoint_replaces_the_log() {
 #[test]
 fn a_damaged_checkpoint_is_refused() {
     let files = SimFiles::new();
-    let Recovered { mut writer, mut keeper, .. } = start(&files).unwrap();
+    let Recovered { mut writer, mut checkpointer, .. } = start(&files).unwrap();
     for n in 0..20 {
         put(&mut writer, &n.to_string()).unwrap();
     }
-    keeper.save().unwrap();
-    drop((writer, keeper));
+    checkpointer.save().unwrap();
+    drop((writer, checkpointer));
     let values = |files: &SimFiles| {
         let recovered = start(files)?;
         let state = recovered.shared.state.read();
@@ -285,7 +286,7 @@ fn a_damaged_checkpoint_is_refused() {
 fn values_are_read_from_the_disk() {
     let files = SimFiles::new();
     let options = EngineOptions { value_cache_bytes: 1000, ..options() };
-    let Recovered { shared, mut writer, mut keeper } = recover(Arc::new(files.clone()), Arc::new(files.clone()), &options).unwrap();
+    let Recovered { shared, mut writer, mut checkpointer } = recover(Arc::new(files.clone()), Arc::new(files.clone()), &options).unwrap();
     for n in 0..50 {
         put(&mut writer, &n.to_string()).unwrap();
     }
@@ -295,7 +296,7 @@ fn values_are_read_from_the_disk() {
             .count()
     };
     assert_eq!(resident(), 50, "what is not saved stays");
-    keeper.save().unwrap();
+    checkpointer.save().unwrap();
     assert!(resident() < 4, "what is saved makes room");
     let all = || {
         let state = shared.state.read();
@@ -317,7 +318,7 @@ fn values_are_read_from_the_disk() {
     .unwrap();
     send(&mut writer, Command::Compact(revision + 1)).unwrap();
     let before = all().unwrap().len();
-    keeper.save().and_then(|()| keeper.sweep(&|_| ())).unwrap();
+    checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).unwrap();
     assert_eq!(all().unwrap().len(), before);
     let bytes: u64 =
         files.list().unwrap().iter().filter(|name| name.ends_with(".segment")).map(|name| files.open(name).unwrap().len().unwrap()).sum();
@@ -336,13 +337,13 @@ fn delete(writer: &mut Writer, range: KeyRange) {
 #[test]
 fn saves_come_between_the_steps_of_a_sweep() {
     let files = SimFiles::new();
-    let Recovered { shared, mut writer, mut keeper } = start(&files).unwrap();
+    let Recovered { shared, mut writer, mut checkpointer } = start(&files).unwrap();
     for n in 0..100 {
         put(&mut writer, &(n % 10).to_string()).unwrap();
     }
     let revision = shared.state.read().revision;
     send(&mut writer, Command::Compact(revision)).unwrap();
-    keeper.save().unwrap();
+    checkpointer.save().unwrap();
     let writer = std::cell::RefCell::new(writer);
     let view = std::cell::RefCell::new(None);
     let came = std::cell::Cell::new(false);
@@ -352,12 +353,12 @@ fn saves_come_between_the_steps_of_a_sweep() {
         match &mut *view {
             None => {
                 put(&mut writer, "new").unwrap();
-                *view = Some(writer.keeper.order_view());
+                *view = Some(writer.checkpointer.order_view());
             }
             Some(view) => came.set(came.get() || view.try_recv().is_ok_and(|view| view.unwrap().saved.meta.revision == revision + 1)),
         }
     };
-    keeper.sweep(&rest).unwrap();
+    checkpointer.sweep(&rest).unwrap();
     assert!(came.get());
 }
 
@@ -365,7 +366,7 @@ fn saves_come_between_the_steps_of_a_sweep() {
 #[test]
 fn the_space_of_small_versions_comes_back() {
     let files = SimFiles::new();
-    let Recovered { shared, mut writer, mut keeper } = start(&files).unwrap();
+    let Recovered { shared, mut writer, mut checkpointer } = start(&files).unwrap();
     let mut key = 0;
     for _ in 0..30 {
         for _ in 0..50 {
@@ -373,12 +374,12 @@ fn the_space_of_small_versions_comes_back() {
             let put = PutRequest::new(if key % 50 == 0 { key.to_string() } else { "k".into() }, "");
             send(&mut writer, Command::Txn(Txn { success: vec![Op::Put(put)], ..Txn::default() })).unwrap();
         }
-        keeper.save().unwrap();
+        checkpointer.save().unwrap();
     }
     let revision = shared.state.read().revision;
     send(&mut writer, Command::Compact(revision)).unwrap();
-    keeper.save().and_then(|()| keeper.sweep(&|_| ())).unwrap();
-    let bytes = keeper.checkpoint.size_bytes();
+    checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).unwrap();
+    let bytes = checkpointer.checkpoint.size_bytes();
     assert!(bytes < 2500, "31 versions take {bytes} bytes");
 }
 
@@ -386,11 +387,11 @@ fn the_space_of_small_versions_comes_back() {
 #[test]
 fn damage_of_one_value_stays_there() {
     let files = SimFiles::new();
-    let Recovered { shared, mut writer, mut keeper } = start(&files).unwrap();
+    let Recovered { shared, mut writer, mut checkpointer } = start(&files).unwrap();
     for n in 0..100 {
         put(&mut writer, &format!("{n:02}")).unwrap();
         if n % 20 == 19 {
-            keeper.save().unwrap();
+            checkpointer.save().unwrap();
         }
     }
     // The last value of the first file.
@@ -405,16 +406,16 @@ fn damage_of_one_value_stays_there() {
         state.index.shelf.value(&version).is_err()
     });
     let damaged = damaged.unwrap();
-    let all = |keeper: &Keeper| {
-        let mut view = keeper.checkpoint.view().unwrap();
+    let all = |checkpointer: &Checkpointer| {
+        let mut view = checkpointer.checkpoint.view().unwrap();
         let blocks = std::iter::from_fn(|| view.next_block().transpose());
         blocks.collect::<Result<Vec<_>, _>>().map(|blocks| blocks.concat().len())
     };
     let mut compact = |writer: &mut Writer| {
         let revision = shared.state.read().revision;
         send(writer, Command::Compact(revision)).unwrap();
-        keeper.save().and_then(|()| keeper.sweep(&|_| ())).unwrap();
-        all(&keeper)
+        checkpointer.save().and_then(|()| checkpointer.sweep(&|_| ())).unwrap();
+        all(&checkpointer)
     };
     for n in (0..100).map(|n| format!("{n:02}")).filter(|key| *key != damaged) {
         delete(&mut writer, KeyRange::one(n));
@@ -432,16 +433,16 @@ fn damage_of_one_value_stays_there() {
 #[test]
 fn leases_and_their_keys_survive() {
     let files = SimFiles::new();
-    let Recovered { mut writer, mut keeper, .. } = start(&files).unwrap();
+    let Recovered { mut writer, mut checkpointer, .. } = start(&files).unwrap();
     send(&mut writer, Command::LeaseGrant { id: 5, ttl_ms: 3_600_000 }).unwrap();
     let leased = |key: &'static str| {
         Command::Txn(Txn { success: vec![Op::Put(PutRequest { lease: 5, ..PutRequest::new(key, "v") })], ..Txn::default() })
     };
     send(&mut writer, leased("a")).unwrap();
-    keeper.save().unwrap();
+    checkpointer.save().unwrap();
     send(&mut writer, leased("b")).unwrap();
     send(&mut writer, Command::LeaseCheckpoint(vec![(5, 1000)])).unwrap();
-    drop((writer, keeper));
+    drop((writer, checkpointer));
     let again = start(&files).unwrap();
     let status = again.shared.state.read().leases.status(5, 0).unwrap();
     assert_eq!(status.keys, ["a", "b"]);

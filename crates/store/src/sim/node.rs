@@ -5,11 +5,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::network::Chunks;
+use crate::checkpointer::Checkpointer;
 use crate::commit::{Sink, Writer};
+use crate::commit_queue::{CommitQueue, Inbox, Message};
 use crate::disk::sim::SimFiles;
 use crate::engine::Engine;
-use crate::inlet::{Inbox, Inlet, Message};
-use crate::keeper::Keeper;
 use crate::kv::KvError;
 use crate::options::EngineOptions;
 use crate::raft::serve::Loop;
@@ -64,12 +64,12 @@ impl Drop for Live {
 
 /// A store without peers on this disk.
 pub(crate) fn start_single(files: &SimFiles, options: &EngineOptions) -> Result<Live, KvError> {
-    let Recovered { shared, writer, keeper } = recover(Arc::new(files.clone()), Arc::new(files.clone()), options)?;
-    let (messages, inbox) = Inlet::new();
-    let sink = Sink::Log { writer: messages, keeper: writer.keeper.clone() };
+    let Recovered { shared, writer, checkpointer } = recover(Arc::new(files.clone()), Arc::new(files.clone()), options)?;
+    let (messages, inbox) = CommitQueue::new();
+    let sink = Sink::Log { writer: messages, checkpointer: writer.checkpointer.clone() };
     let tasks = base::Tasks::new();
     let engine = Engine::start(shared, sink, options.clone(), &tasks);
-    Ok(Live { engine, driver: Box::new(Single { writer, inbox, keeper }), tasks })
+    Ok(Live { engine, driver: Box::new(Single { writer, inbox, checkpointer }), tasks })
 }
 
 /// A member of a cluster on this disk.
@@ -80,32 +80,32 @@ pub(crate) fn start_member(
     transport: Arc<dyn Transport>,
     now_ms: u64,
 ) -> Result<Live, KvError> {
-    let (engine, work, keeper) =
+    let (engine, work, checkpointer) =
         Engine::member_on(Arc::new(files.clone()), Arc::new(files.clone()), options.clone(), member, transport, now_ms)?;
-    Ok(Live { engine, driver: Box::new(Seated { work, keeper }), tasks: base::Tasks::new() })
+    Ok(Live { engine, driver: Box::new(Seated { work, checkpointer }), tasks: base::Tasks::new() })
 }
 
 struct Seated {
     work: Loop,
-    keeper: Arc<Mutex<Keeper>>,
+    checkpointer: Arc<Mutex<Checkpointer>>,
 }
 
 impl Driver for Seated {
     fn turn(&mut self, now_ms: u64, _most: usize) {
-        self.work.turn_alone(now_ms, &self.keeper);
+        self.work.turn_alone(now_ms, &self.checkpointer);
     }
 
     fn keep(&mut self, sweep: bool) -> Result<(), KvError> {
-        let mut keeper = self.keeper.lock();
-        keeper.save()?;
-        if sweep { keeper.sweep(&|_| ()) } else { Ok(()) }
+        let mut checkpointer = self.checkpointer.lock();
+        checkpointer.save()?;
+        if sweep { checkpointer.sweep(&|_| ()) } else { Ok(()) }
     }
 }
 
 struct Single {
     writer: Writer,
     inbox: Inbox,
-    keeper: Keeper,
+    checkpointer: Checkpointer,
 }
 
 impl Driver for Single {
@@ -124,8 +124,8 @@ impl Driver for Single {
     }
 
     fn keep(&mut self, sweep: bool) -> Result<(), KvError> {
-        self.keeper.save()?;
-        if sweep { self.keeper.sweep(&|_| ()) } else { Ok(()) }
+        self.checkpointer.save()?;
+        if sweep { self.checkpointer.sweep(&|_| ()) } else { Ok(()) }
     }
 
     fn has_failed(&self) -> bool {

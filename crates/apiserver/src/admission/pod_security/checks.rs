@@ -3,7 +3,6 @@
 
 use api::core::v1::{LifecycleHandler, PodSpec, Probe, SELinuxOptions, SecurityContext, Volume};
 use api::meta::v1::ObjectMeta;
-use base::Order;
 use codec::Codec;
 use kinds::validation::pod_meta::{APP_ARMOR, SECCOMP_CONTAINER, SECCOMP_POD};
 
@@ -50,7 +49,7 @@ fn quoted<T: AsRef<str>>(list: &[T]) -> String {
 }
 
 fn unique<T: Ord>(mut list: Vec<T>) -> Vec<T> {
-    list.order();
+    list.sort();
     list.dedup();
     list
 }

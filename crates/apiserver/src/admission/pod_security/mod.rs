@@ -12,7 +12,6 @@ use api::core::v1::{Namespace, Pod, PodSpec};
 use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, StatusError};
 use base::Boxed;
-use base::Order;
 
 use super::{AdmissionRequest, Operation, Plugin, forbid, templates};
 use crate::Objects;
@@ -146,7 +145,7 @@ impl PodSecurity {
                 _ => format!("{pod} (and {} other pods): {what}", count - 1),
             })
             .collect();
-        lines.order();
+        lines.sort();
         request.record.warn(lines);
     }
 }

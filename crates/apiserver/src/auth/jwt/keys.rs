@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::callouts::{Callouts, Peer, Place, Remote, Trust};
+use crate::callouts::{Callouts, Destination, Peer, Remote, Trust};
 use crate::egress::Network;
 
 /// Limits of one document.
@@ -91,8 +91,8 @@ pub struct Reach {
 impl Reach {
     /// The server of a URL, and the path there.
     pub fn remote(&self, url: &str) -> Result<(Arc<Remote>, String), String> {
-        let (place, path) = match Place::of_url(url)? {
-            (Place::Host { host, port }, path) => (Place::By { network: self.network, host, port }, path),
+        let (place, path) = match Destination::of_url(url)? {
+            (Destination::Host { host, port }, path) => (Destination::By { network: self.network, host, port }, path),
             found => found,
         };
         let remote = self.callouts.remote(&Peer { place, trust: self.trust.clone(), identity: None }).map_err(|error| error.0)?;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use api::StatusError;
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef};
 use base::Boxed;
-use base::Order;
 use kinds::Object;
 
 use super::policy::{GROUP, on, urls};
@@ -50,7 +49,7 @@ impl Escalation {
             return Ok(());
         }
         let mut lines: Vec<String> = compact(missing).iter().map(show).collect();
-        lines.order();
+        lines.sort();
         lines.dedup();
         let user = request.user;
         let groups = user.groups.iter().map(|g| format!("{g:?}")).collect::<Vec<_>>().join(" ");

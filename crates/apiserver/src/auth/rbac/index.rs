@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
 use api::selector::Selector;
-use base::Order;
 use hashbrown::{HashMap, HashSet};
 
 use super::rules::allows;
@@ -184,7 +183,7 @@ pub fn aggregated(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Vec<PolicyRul
             .filter(|other| selectors.iter().any(|selector| selector.matches_opt(other.metadata.labels.as_ref())))
             .map(AsRef::as_ref)
             .collect();
-        chosen.order_by(|a, b| b.metadata.name.cmp(&a.metadata.name));
+        chosen.sort_by(|a, b| b.metadata.name.cmp(&a.metadata.name));
         open.extend(chosen);
     }
     rules

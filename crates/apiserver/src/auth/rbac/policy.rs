@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use api::meta::v1::{LabelSelector, ObjectMeta};
 use api::rbac::v1::{AggregationRule, ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
-use base::Order;
 
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 pub const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
@@ -41,7 +40,7 @@ pub const EVENTS: Rule = on("create patch update", "core events.k8s.io", "events
 
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = text.split(' ').filter(|w| !w.is_empty()).map(|w| if w == "core" { "" } else { w }.to_owned()).collect();
-    words.order();
+    words.sort();
     words
 }
 

@@ -225,7 +225,6 @@ impl Drop for Counted {
 mod tests {
     use http_body_util::BodyExt;
 
-    use super::super::text::Format;
     use super::*;
 
     #[tokio::test]
@@ -248,7 +247,7 @@ mod tests {
         let waiting = Body::new(http_body_util::StreamBody::new(waiting));
         let cut = Counted::new(waiting, clients, call.clone(), calls.clock(), Some(end)).collect().await.unwrap();
         assert_eq!(Status::from_header_map(cut.trailers().unwrap()).unwrap().message(), "etcdserver: no leader");
-        let mut page = Page::new(Format::Prometheus);
+        let mut page = Page::default();
         calls.write(&mut page);
         let text = page.finish();
         for (code, count) in [("OK", 1), ("Unavailable", 2), ("Canceled", 1)] {

@@ -60,7 +60,6 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use super::super::text::Format;
     use super::*;
 
     #[test]
@@ -72,7 +71,7 @@ mod tests {
             clients.call(&headers, number % 2 == 1);
             clients.call(&headers, number % 2 == 1);
         }
-        let mut page = Page::new(Format::Prometheus);
+        let mut page = Page::default();
         clients.write(&mut page);
         let text = page.finish();
         for line in ["{client_api_version=\"0\",type=\"unary\"} 2\n", "{client_api_version=\"1\",type=\"stream\"} 2\n"] {

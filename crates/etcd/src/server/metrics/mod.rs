@@ -19,7 +19,6 @@ use self::checks::Checks;
 pub use self::clients::Clients;
 pub use self::messages::Tallied;
 pub use self::peers::{PeerTraffic, Peers};
-pub use self::text::Format;
 use self::text::Page;
 use super::core::Core;
 use crate::ETCD_VERSION;
@@ -81,8 +80,8 @@ pub struct Metrics {
 }
 
 /// All metrics as text.
-pub async fn page(core: &Core, format: Format) -> Result<String, KvError> {
-    let mut page = Page::new(format);
+pub async fn page(core: &Core) -> Result<String, KvError> {
+    let mut page = Page::default();
     member(core, &mut page);
     store(core, &mut page).await?;
     services(&core.metrics, &mut page);

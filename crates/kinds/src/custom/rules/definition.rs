@@ -2,7 +2,6 @@
 //! and the schema's defaults must keep them.
 
 use api::{FieldErrors, Path};
-use base::Order;
 use cel::{Bounded, Program, Type};
 use serde_json::Value;
 
@@ -27,7 +26,7 @@ struct Check<'e, 's> {
 
 /// Where a schema stands among the others.
 #[derive(Clone)]
-struct Place {
+struct SchemaPosition {
     path: Path,
     /// How many such values an object can have; `None`: no list or map around them says so.
     count: Option<u64>,
@@ -47,9 +46,9 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
     // What compiles is only known of a schema that is right itself.
     let Some(declared) = types::of(schema, true).filter(|_| errors.0.len() == before) else { return };
     let mut check = Check { errors, total: 0, dear: Vec::new(), defaults: Vec::new() };
-    check.schema(&Place { path: path.clone(), count: Some(1), lost_in: None, is_in_map: false }, schema, &declared.value);
+    check.schema(&SchemaPosition { path: path.clone(), count: Some(1), lost_in: None, is_in_map: false }, schema, &declared.value);
     if check.total > TOTAL_LIMIT {
-        check.dear.order_by(|(a, _), (b, _)| b.cmp(a));
+        check.dear.sort_by(|(a, _), (b, _)| b.cmp(a));
         for (_, path) in check.dear.iter().take(4) {
             let detail = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
             check.errors.forbidden(path, detail);
@@ -138,7 +137,7 @@ impl<'s> Check<'_, 's> {
         }
     }
 
-    fn schema(&mut self, place: &Place, schema: &'s Value, value: &Bounded) {
+    fn schema(&mut self, place: &SchemaPosition, schema: &'s Value, value: &Bounded) {
         if !has_any(schema) {
             return;
         }
@@ -149,7 +148,7 @@ impl<'s> Check<'_, 's> {
             self.rule(place, &place.path.child(RULES).index(index), schema, rule, value);
         }
         for (path, schema) in all_of(&place.path, schema) {
-            self.schema(&Place { path, ..place.clone() }, schema, value);
+            self.schema(&SchemaPosition { path, ..place.clone() }, schema, value);
         }
         for (path, name, schema_inside) in inner(&place.path, schema) {
             let declared =
@@ -161,7 +160,7 @@ impl<'s> Check<'_, 's> {
                 None => schema.get(limit).and_then(Value::as_u64),
             };
             let is_lost = limit == "maxItems" && schema.get("x-kubernetes-list-type").and_then(Value::as_str) != Some("map");
-            let inside = Place {
+            let inside = SchemaPosition {
                 count: place.count.zip(times).map(|(count, times)| count.saturating_mul(times)),
                 lost_in: place.lost_in.clone().or_else(|| is_lost.then(|| place.path.clone())),
                 is_in_map: place.is_in_map || (name.is_none() && limit == "maxProperties"),
@@ -171,7 +170,7 @@ impl<'s> Check<'_, 's> {
         }
     }
 
-    fn rule(&mut self, place: &Place, path: &Path, schema: &Value, rule: &Value, value: &Bounded) {
+    fn rule(&mut self, place: &SchemaPosition, path: &Path, schema: &Value, rule: &Value, value: &Bounded) {
         let env = env(value, rule);
         let count = place.count.unwrap_or_else(|| types::most(types::of(schema, false).map_or(1, |declared| declared.least)));
         match env.compile(text(rule, "rule")) {
@@ -198,7 +197,7 @@ impl<'s> Check<'_, 's> {
         }
     }
 
-    fn transition(&mut self, place: &Place, path: &Path, rule: &Value, reads_old: bool) {
+    fn transition(&mut self, place: &SchemaPosition, path: &Path, rule: &Value, reads_old: bool) {
         if let Some(list) = place.lost_in.as_ref().filter(|_| reads_old) {
             let detail = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
             self.errors.invalid(&path.child("rule"), text(rule, "rule"), &detail);

@@ -2,7 +2,6 @@
 //! (apiextensions-apiserver/pkg/apiserver/schema/validation.go). Without that, nothing could say which fields an object may have.
 
 use api::{FieldErrors, Path};
-use base::Order;
 use serde_json::{Value, json};
 
 use crate::custom::structure::flag;
@@ -23,7 +22,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
     let mut found = FieldErrors::default();
     invariants(&mut found, path, schema, Level::Root);
     alternatives_are_known(&mut found, (path, schema), (path, schema));
-    found.0.order_by_cached_key(ToString::to_string);
+    found.0.sort_by_cached_key(ToString::to_string);
     errors.0.extend(found.0);
 }
 
@@ -174,10 +173,10 @@ fn alternative(errors: &mut FieldErrors, path: &Path, schema: &Value, skips_any:
     }
 }
 
-type Place<'a> = (&'a Path, &'a Value);
+type SchemaPosition<'a> = (&'a Path, &'a Value);
 
 /// Fields that an alternative talks about must be there outside of it. Upstream asks that of the root's alternatives alone.
-fn alternatives_are_known(errors: &mut FieldErrors, structure: Place<'_>, rules: Place<'_>) {
+fn alternatives_are_known(errors: &mut FieldErrors, structure: SchemaPosition<'_>, rules: SchemaPosition<'_>) {
     for name in ["anyOf", "allOf", "oneOf"] {
         for (index, inner) in rules.1[name].as_array().into_iter().flatten().enumerate() {
             is_known(errors, structure, (&rules.0.child(name).index(index), inner));
@@ -188,7 +187,7 @@ fn alternatives_are_known(errors: &mut FieldErrors, structure: Place<'_>, rules:
     }
 }
 
-fn is_known(errors: &mut FieldErrors, structure: Place<'_>, rules: Place<'_>) {
+fn is_known(errors: &mut FieldErrors, structure: SchemaPosition<'_>, rules: SchemaPosition<'_>) {
     alternatives_are_known(errors, structure, rules);
     let mut inner = |path: Path, schema: Option<&Value>, rules_path: Path, rules: &Value| match schema {
         Some(schema) => is_known(errors, (&path, schema), (&rules_path, rules)),

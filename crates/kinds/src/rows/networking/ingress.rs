@@ -2,7 +2,6 @@
 
 use api::networking::v1::{Ingress, IngressSpec};
 use api::{FieldErrors, Path, names};
-use base::Order;
 use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo, Subresource};
@@ -105,7 +104,7 @@ fn addresses(ingress: &Ingress) -> String {
     let points = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     let mut list: Vec<String> = points.filter_map(|point| given(&point.ip).or_else(|| given(&point.hostname))).collect();
-    list.order();
+    list.sort();
     list.dedup();
     list.join(",")
 }

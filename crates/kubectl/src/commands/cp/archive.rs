@@ -5,7 +5,6 @@ use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use base::Order;
 use bytes::{Buf, Bytes};
 use stream::remote::Input;
 use tar::{Archive, Builder, EntryType, Header};
@@ -68,7 +67,7 @@ fn add(builder: &mut Builder<impl Write>, path: &Path, name: &Path) -> Result<()
         builder.append_link(&mut header, name, fs::read_link(path)?)?;
     } else if facts.is_dir() {
         let mut entries = fs::read_dir(path)?.collect::<io::Result<Vec<_>>>().with_context(|| path.display().to_string())?;
-        entries.order_by_key(fs::DirEntry::file_name);
+        entries.sort_by_key(fs::DirEntry::file_name);
         // `tar` makes the folders of what is in them.
         if entries.is_empty() {
             builder.append_data(&mut header, name, io::empty())?;

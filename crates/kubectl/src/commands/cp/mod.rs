@@ -41,13 +41,13 @@ pub static CP: Command = Command {
 
 /// A file here, or in a pod.
 #[derive(Debug, PartialEq, Eq)]
-struct Place<'a> {
+struct FileSpec<'a> {
     namespace: Option<&'a str>,
     pod: Option<&'a str>,
     path: &'a str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> FileSpec<'a> {
     /// `path`, `pod:path` or `namespace/pod:path`.
     fn parse(text: &'a str) -> Result<Self> {
         let wrong = || anyhow!("filespec must match the canonical format: [[namespace/]pod:]file/path");
@@ -63,7 +63,7 @@ impl<'a> Place<'a> {
 
 async fn run(call: Call) -> Result<()> {
     let [from, to] = call.given.arguments.as_slice() else { return Err(anyhow!("source and destination are required")) };
-    let (from, to) = (Place::parse(from)?, Place::parse(to)?);
+    let (from, to) = (FileSpec::parse(from)?, FileSpec::parse(to)?);
     if from.pod.is_some() && to.pod.is_some() {
         return Err(anyhow!("one of src or dest must be a local file specification"));
     }
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn places() {
-        let place = |namespace, pod, path| Some(Place { namespace, pod, path });
+        let place = |namespace, pod, path| Some(FileSpec { namespace, pod, path });
         for (text, wanted) in [
             ("a/b", place(None, None, "a/b")),
             ("p:/a", place(None, Some("p"), "/a")),
@@ -204,7 +204,7 @@ mod tests {
             (":a", None),
             ("a/b/c:d", None),
         ] {
-            assert_eq!(Place::parse(text).ok(), wanted, "{text}");
+            assert_eq!(FileSpec::parse(text).ok(), wanted, "{text}");
         }
     }
 

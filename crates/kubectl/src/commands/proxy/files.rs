@@ -4,7 +4,6 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Component, Path};
 
-use base::Order;
 use client::kube::client::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 
@@ -70,7 +69,7 @@ fn listing(folder: &Path) -> std::io::Result<String> {
         let entry = entry?;
         names.push(format!("{}{}", entry.file_name().to_string_lossy(), if entry.path().is_dir() { "/" } else { "" }));
     }
-    names.order();
+    names.sort();
     let mut text = "<!doctype html>\n<meta name=\"viewport\" content=\"width=device-width\">\n<pre>\n".to_owned();
     for name in names {
         let shown = name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&#34;").replace('\'', "&#39;");
@@ -82,14 +81,7 @@ fn listing(folder: &Path) -> std::io::Result<String> {
 
 /// Without `%20` and the like; what is no such code stays.
 pub fn decoded(text: &str) -> String {
-    let (bytes, mut out) = (text.as_bytes(), Vec::new());
-    let mut at = 0;
-    while at < bytes.len() {
-        let code = text.get(at + 1..at + 3).filter(|_| bytes[at] == b'%').and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        out.push(code.unwrap_or(bytes[at]));
-        at += if code.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ mod others;
 mod pods;
 
 use anyhow::{Result, anyhow};
-use base::Order;
 use serde_json::Value;
 
 use crate::changes::{DRY_RUN, DryRun, Patch, Writer, manager, record};
@@ -111,7 +110,7 @@ fn containers<'a>(spec: &'a mut Value, pattern: &'a str) -> Vec<&'a mut Value> {
     let Some(fields) = spec.as_object_mut() else { return Vec::new() };
     let mut lists: Vec<(&String, &mut Value)> =
         fields.iter_mut().filter(|(key, _)| matches!(key.as_str(), "containers" | "initContainers")).collect();
-    lists.order_by_key(|(key, _)| key.len());
+    lists.sort_by_key(|(key, _)| key.len());
     let all = lists.into_iter().flat_map(|(_, list)| list.as_array_mut().into_iter().flatten());
     all.filter(|container| container.is_object() && fits(pattern, container["name"].as_str().unwrap_or_default())).collect()
 }

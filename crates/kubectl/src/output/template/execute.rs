@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-use super::{Command, Failed, Node, Operand, Pipe, Place, Template, What, functions};
+use super::{Command, Failed, Node, Operand, Pipe, SourcePosition, Template, What, functions};
 use crate::output::go;
 
 /// `None` is what a map does not have.
@@ -36,7 +36,7 @@ struct Run<'t, 'a> {
 const DEPTH: usize = 1000;
 
 impl<'a> Run<'_, 'a> {
-    fn error(&self, place: &Place, error: &str) -> String {
+    fn error(&self, place: &SourcePosition, error: &str) -> String {
         let text: String = place.text.chars().take(20).collect();
         let dots = if place.text.chars().count() > 20 { "..." } else { "" };
         format!("template: {}: executing \"output\" at <{text}{dots}>: {error}", self.template.position(place.at))
@@ -82,7 +82,7 @@ impl<'a> Run<'_, 'a> {
         Ok(Flow::On)
     }
 
-    fn call(&mut self, name: &str, pipe: Option<&Pipe>, place: &Place, dot: &Val<'a>) -> Result<(), String> {
+    fn call(&mut self, name: &str, pipe: Option<&Pipe>, place: &SourcePosition, dot: &Val<'a>) -> Result<(), String> {
         let template = self.template;
         let Some(body) = template.defined.get(name) else {
             return Err(self.error(place, &format!("template {} not defined", go::quote(name))));
@@ -103,7 +103,7 @@ impl<'a> Run<'_, 'a> {
         let items = match items(value) {
             Ok(items) => items,
             Err(value) => {
-                let place = pipe.commands.last().map_or(Place { at: 0, text: String::new() }, |command| command.place.clone());
+                let place = pipe.commands.last().map_or(SourcePosition { at: 0, text: String::new() }, |command| command.place.clone());
                 return Err(self.error(&place, &format!("range can't iterate over {value}")));
             }
         };

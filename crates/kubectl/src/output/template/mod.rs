@@ -28,7 +28,7 @@ enum Node {
     If { pipe: Pipe, then: Vec<Node>, otherwise: Vec<Node> },
     With { pipe: Pipe, then: Vec<Node>, otherwise: Vec<Node> },
     Range { pipe: Pipe, body: Vec<Node>, otherwise: Vec<Node> },
-    Call { name: String, pipe: Option<Pipe>, place: Place },
+    Call { name: String, pipe: Option<Pipe>, place: SourcePosition },
     Break,
     Continue,
 }
@@ -45,7 +45,7 @@ struct Pipe {
 #[derive(Clone, Debug)]
 struct Command {
     operands: Vec<Operand>,
-    place: Place,
+    place: SourcePosition,
 }
 
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ struct Operand {
     what: What,
     /// The names behind it, as in `$x.metadata.name`.
     fields: Vec<String>,
-    place: Place,
+    place: SourcePosition,
 }
 
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ enum What {
 
 /// Where something stands in the template, for messages.
 #[derive(Clone, Debug)]
-struct Place {
+struct SourcePosition {
     at: usize,
     text: String,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::lex::{self, Mistake, Piece, Word};
-use super::{Command, Node, Operand, Pipe, Place, Template, What, functions};
+use super::{Command, Node, Operand, Pipe, SourcePosition, Template, What, functions};
 use crate::output::go;
 
 pub fn template(text: &str) -> Result<Template, String> {
@@ -144,7 +144,7 @@ impl<'a> Parser<'a> {
             self.variables = outer;
             self.defined.insert(name.clone(), body);
         }
-        let place = Place { at: words[1].at, text: format!("{{{{{}}}}}", inside.trim()) };
+        let place = SourcePosition { at: words[1].at, text: format!("{{{{{}}}}}", inside.trim()) };
         Ok((kind != "define").then_some(Node::Call { name, pipe, place }))
     }
 
@@ -187,7 +187,7 @@ impl<'a> Parser<'a> {
             }
             let Some(first) = operands.first() else { return Err((at, format!("missing value for {context}"))) };
             let text: Vec<&str> = operands.iter().map(|operand| operand.place.text.as_str()).collect();
-            commands.push(Command { place: Place { at: first.place.at, text: text.join(" ") }, operands });
+            commands.push(Command { place: SourcePosition { at: first.place.at, text: text.join(" ") }, operands });
             match words.first() {
                 Some(word) if word.text == "|" => *words = &words[1..],
                 _ => return Ok(commands),
@@ -198,7 +198,7 @@ impl<'a> Parser<'a> {
     fn operand(&mut self, words: &mut &[Word<'a>]) -> Result<Operand, Mistake> {
         let word = words[0];
         *words = &words[1..];
-        let mut place = Place { at: word.at, text: word.text.to_owned() };
+        let mut place = SourcePosition { at: word.at, text: word.text.to_owned() };
         let mut fields = Vec::new();
         let what = match word.text {
             "." => What::Dot,

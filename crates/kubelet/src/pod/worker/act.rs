@@ -9,7 +9,7 @@ use futures::future::join_all;
 
 use super::super::images::Failure;
 use super::super::plan::{Known, Plan, plan};
-use super::super::start::{self, Place};
+use super::super::start::{self, RunningSandbox};
 use super::super::status::Verdict;
 use super::super::{Slot, container_at, described, kill, regular_containers, rounds, uid};
 use super::{Next, RETRY, SHORT_RETRY, Worker, ended_ms};
@@ -158,8 +158,13 @@ impl Worker {
         let mut started = false;
         for slot in &plan.start {
             let mounted = self.mounted.clone();
-            let place =
-                Place { sandbox_id: &sandbox_id, sandbox_config: &sandbox_config, pod_ips: &pod_ips, mounted: &mounted, runtime: &runtime };
+            let place = RunningSandbox {
+                sandbox_id: &sandbox_id,
+                sandbox_config: &sandbox_config,
+                pod_ips: &pod_ips,
+                mounted: &mounted,
+                runtime: &runtime,
+            };
             match self.start_one(pod, *slot, &place).await {
                 Ok(()) => started = true,
                 Err(delay) => wait = Some(wait.map_or(delay, |wait| wait.min(delay))),
@@ -188,7 +193,7 @@ impl Worker {
     }
 
     /// Starts a container unless it must still wait; the error is when to try again.
-    async fn start_one(&mut self, pod: &Arc<Pod>, slot: Slot, place: &Place<'_>) -> Result<(), Duration> {
+    async fn start_one(&mut self, pod: &Arc<Pod>, slot: Slot, place: &RunningSandbox<'_>) -> Result<(), Duration> {
         let Some((container, field)) = container_at(pod, slot) else { return Ok(()) };
         let last = place.runtime.containers.iter().find(|record| record.name == container.name && record.state == State::Exited);
         let key = format!("{}_{}_{}", uid(pod), container.name, container.image.as_deref().unwrap_or_default());

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::core::v1::{Container, Pod};
-use base::Order;
 use client::EventType;
 use host::cgroups::Limits;
 
@@ -12,7 +11,7 @@ use super::super::resize::{Cause, Resource, Sizes, note};
 use super::super::resources::{limit, to_cri, units};
 use super::super::{container_at, described, slots, spec, uid};
 use super::{Next, RETRY, Worker};
-use crate::beside;
+use crate::run_blocking;
 use crate::runtime::{ContainerRecord, RuntimePod};
 
 impl Worker {
@@ -139,7 +138,7 @@ impl Worker {
         }
         let path = crate::paths::resize(&self.context.settings.root_dir, uid(pod));
         let fresh = resize.clone();
-        match beside(move || fresh.save(&path)).await {
+        match run_blocking(move || fresh.save(&path)).await {
             Ok(()) => self.saved = Some(resize),
             Err(error) => tracing::warn!(pod = described(pod), %error, "cannot checkpoint the pod's allocated resources"),
         }
@@ -150,7 +149,7 @@ impl Worker {
 fn in_order<'a>(containers: &'a [(Container, String)], before: &Pod, resource: Resource) -> Vec<&'a (Container, String)> {
     let sizes = Sizes::of(before);
     let mut out: Vec<&(Container, String)> = containers.iter().collect();
-    out.order_by_key(|(container, _)| {
+    out.sort_by_key(|(container, _)| {
         let before = Container { resources: sizes.containers.get(&container.name).cloned(), ..Container::default() };
         resource.size(container) > resource.size(&before)
     });

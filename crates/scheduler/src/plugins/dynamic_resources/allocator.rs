@@ -11,7 +11,6 @@ use api::resource::v1::{
     AllocationResult, CapacityRequirements, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceAttribute, DeviceClass,
     DeviceRequest, DeviceRequestAllocationResult, DeviceSelector, DeviceTaint, DeviceToleration, ResourceClaim,
 };
-use base::Order;
 
 use super::offers::{Offer, Offers, Slices};
 use super::selector::Selectors;
@@ -410,7 +409,7 @@ impl Way<'_, '_> {
             return None;
         }
         let mut expressions: Vec<_> = terms.into_iter().collect();
-        expressions.order_by(|a, b| a.0.cmp(&b.0));
+        expressions.sort_by(|a, b| a.0.cmp(&b.0));
         let term =
             NodeSelectorTerm { match_expressions: Some(expressions.into_iter().map(|(_, wanted)| wanted).collect()), match_fields: None };
         Some(NodeSelector { node_selector_terms: vec![term] })

@@ -4,7 +4,6 @@
 use api::core::v1::{Container, ContainerExtendedResourceRequest, PodSpec};
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use api::resource::v1::{DeviceClaim, DeviceRequest, ExactDeviceRequest, ResourceClaim, ResourceClaimSpec};
-use base::Order;
 
 use super::FINALIZER;
 use crate::state::devices::FOR_RESOURCES;
@@ -51,7 +50,7 @@ pub fn wanted(spec: &PodSpec, resources: &[(&str, String)]) -> Wanted {
     for (resource, class) in resources {
         of_resource(&containers, resource, class, &mut wanted);
     }
-    wanted.requests.order_by(|one, other| one.name.cmp(&other.name));
+    wanted.requests.sort_by(|one, other| one.name.cmp(&other.name));
     wanted
 }
 

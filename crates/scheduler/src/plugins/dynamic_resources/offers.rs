@@ -7,7 +7,6 @@ use api::core::v1::NodeSelector;
 use api::quantity::{Amount, parse};
 use api::resource::v1::{Device, DeviceTaint, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
-use base::Order;
 
 use super::shares::{Id, Taken};
 use crate::state::NodeInfo;
@@ -75,7 +74,7 @@ fn pools(slices: &[Arc<ResourceSlice>]) -> Vec<Vec<&ResourceSlice>> {
         usize::try_from(of_pool[0].spec.pool.resource_slice_count).is_ok_and(|count| of_pool.len() >= count)
     };
     let mut complete: Vec<_> = pools.into_values().filter(is_complete).collect();
-    complete.iter_mut().for_each(|of_pool| of_pool.order_by(|a, b| a.metadata.name.cmp(&b.metadata.name)));
+    complete.iter_mut().for_each(|of_pool| of_pool.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name)));
     complete
 }
 

@@ -11,10 +11,10 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::auth::Identity;
+use crate::checkpointer::Checkpointer;
 use crate::disk::Files;
 use crate::disk::sim::SimFiles;
 use crate::engine::Engine;
-use crate::keeper::Keeper;
 use crate::kv::*;
 use crate::options::EngineOptions;
 use crate::raft::*;
@@ -169,11 +169,11 @@ impl Cluster {
         let mut member = MemberOptions { seed, snapshot_count: 50, force_new_cluster, ..MemberOptions::new(0xc, id, bootstrap) };
         (self.change)(&mut member);
         let (main, log): (Arc<dyn Files>, Arc<dyn Files>) = (Arc::new(files.0.clone()), Arc::new(files.1.clone()));
-        let (engine, mut work, keeper) = Engine::member_on(main, log, options(), member, self.net.port(id), 0).unwrap();
-        let desk = engine.sink().member().unwrap().keeper.clone();
-        work.keeper_at_hand = Some(keeper.clone());
+        let (engine, mut work, checkpointer) = Engine::member_on(main, log, options(), member, self.net.port(id), 0).unwrap();
+        let mailbox = engine.sink().member().unwrap().checkpointer.clone();
+        work.keeper_at_hand = Some(checkpointer.clone());
         let (healthy, _) = oneshot::channel();
-        std::thread::spawn(move || Keeper::run(keeper, &desk, healthy, ()));
+        std::thread::spawn(move || Checkpointer::run(checkpointer, &mailbox, healthy, ()));
         let (healthy, _) = oneshot::channel();
         let work = tokio::spawn(work.run(healthy));
         self.net.engines.lock().insert(id, engine.clone());

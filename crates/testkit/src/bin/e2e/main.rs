@@ -21,12 +21,11 @@ mod disposable;
 mod drivers;
 mod examples;
 mod exposure;
+mod external_runtime;
 mod failures;
 mod file_limit;
 mod graceful;
-mod guest;
 mod guides;
-mod handover;
 mod hollow;
 mod image_store;
 mod images;
@@ -66,6 +65,7 @@ mod stores;
 mod streams;
 mod supervision;
 mod tenants;
+mod third_party_cni;
 mod topology;
 mod upgrades;
 mod volumes;
@@ -105,8 +105,8 @@ const HOST_TESTS: &[HostTest] = &[
     ("examples::any_busybox_or_none", examples::run),
     ("cloud::controller_credentials_and_external_ip", cloud::run),
     ("graceful::down_up_and_file_modes", graceful::run),
-    ("guest::on_a_runtime_of_others", guest::run),
-    ("handover::a_network_of_others", handover::run),
+    ("external_runtime::on_a_runtime_of_others", external_runtime::run),
+    ("third_party_cni::a_network_of_others", third_party_cni::run),
     ("kubeadm::init_join_reset", kubeadm::run),
     ("ca_rotation::workers_are_confined_and_follow", ca_rotation::run),
     ("machines::join_and_leave", machines::run),
@@ -131,7 +131,8 @@ const HOST_TESTS: &[HostTest] = &[
 ];
 
 /// Host tests that share an address slot, a cgroup or a system path with one another. Only one lane runs them.
-const SERIAL: &[&str] = &["separate::", "guides::", "guest::", "handover::", "kubeadm::", "mixed::", "older::", "upgrades::"];
+const SERIAL: &[&str] =
+    &["separate::", "guides::", "external_runtime::", "third_party_cni::", "kubeadm::", "mixed::", "older::", "upgrades::"];
 
 /// What another version of the container runtime can break.
 const ON_OTHER_RUNTIMES: &[&str] = &[
@@ -141,7 +142,7 @@ const ON_OTHER_RUNTIMES: &[&str] = &[
     "images::registries",
     "lifecycle::",
     "recovery::kill_9",
-    "guest::",
+    "external_runtime::",
     "node::its_containerd",
     "node::it_stays_ready",
 ];

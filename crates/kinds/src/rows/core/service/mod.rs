@@ -6,7 +6,6 @@ mod warnings;
 
 use api::core::v1::{Service, ServicePort, ServiceSpec};
 use api::{FieldErrors, IntOrString};
-use base::Order;
 use serde_json::{Value, json};
 
 use crate::defaults::{set, set_text};
@@ -269,7 +268,7 @@ fn external_ip(service: &Service, spec: &ServiceSpec) -> String {
             let ingress = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
             let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
             addresses.extend(ingress.filter_map(|ingress| given(&ingress.ip).or_else(|| given(&ingress.hostname))));
-            addresses.order();
+            addresses.sort();
             addresses.dedup();
             addresses.extend(spec.external_ips.iter().flatten().cloned());
             if addresses.is_empty() {

@@ -10,7 +10,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use super::*;
 
 #[derive(Clone)]
-struct Played {
+struct Fake {
     log: PathBuf,
     /// What of an unfinished line the runtime keeps for itself.
     unfinished: Arc<Mutex<Vec<u8>>>,
@@ -18,7 +18,7 @@ struct Played {
     refuses: bool,
 }
 
-impl Played {
+impl Fake {
     fn new(dir: &tempfile::TempDir) -> Self {
         let log = dir.path().join("0.log");
         std::fs::write(&log, "").unwrap();
@@ -56,7 +56,7 @@ impl Played {
     }
 }
 
-impl Container for Played {
+impl Container for Fake {
     async fn settle(&self) {
         self.flush();
     }
@@ -73,7 +73,7 @@ impl Container for Played {
 /// `before` is said before the client attaches, `after` (with pauses) while it is there.
 async fn heard(before: &[&str], after: &[(u64, &str)], tty: bool) -> String {
     let dir = tempfile::tempdir().unwrap();
-    let container = Played::new(&dir);
+    let container = Fake::new(&dir);
     before.iter().for_each(|text| container.log(text.as_bytes()));
     let (say, attached) = mpsc::unbounded_channel();
     let (client, mut received) = mpsc::channel(64);
@@ -121,7 +121,7 @@ async fn what_was_said_before_comes_first_and_once() {
 #[tokio::test(start_paused = true)]
 async fn progress_without_newlines_is_seen_while_it_goes_on() {
     let dir = tempfile::tempdir().unwrap();
-    let container = Played::new(&dir);
+    let container = Fake::new(&dir);
     let (say, attached) = mpsc::unbounded_channel();
     let (client, mut received) = mpsc::channel(1000);
     let live = UnboundedReceiverStream::new(attached).boxed();
@@ -137,7 +137,7 @@ async fn progress_without_newlines_is_seen_while_it_goes_on() {
 #[tokio::test(start_paused = true)]
 async fn a_prompt_from_before_is_shown_without_waiting_for_more() {
     let dir = tempfile::tempdir().unwrap();
-    let container = Played::new(&dir);
+    let container = Fake::new(&dir);
     container.log(b"name? ");
     let (_say, attached) = mpsc::unbounded_channel();
     let (client, mut received) = mpsc::channel(64);
@@ -149,7 +149,7 @@ async fn a_prompt_from_before_is_shown_without_waiting_for_more() {
 #[tokio::test(start_paused = true)]
 async fn a_container_whose_end_is_noticed_late_is_heard_and_is_no_failure() {
     let dir = tempfile::tempdir().unwrap();
-    let container = Played { refuses: true, ..Played::new(&dir) };
+    let container = Fake { refuses: true, ..Fake::new(&dir) };
     container.log(b"hello\n");
     let (client, mut received) = mpsc::channel(64);
     let live = futures::stream::empty().boxed();

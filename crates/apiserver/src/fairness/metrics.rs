@@ -70,7 +70,7 @@ fn watches() -> Histogram {
 }
 
 #[derive(Clone)]
-pub struct Meters {
+pub struct FairnessMetrics {
     refused: Family<Refused, Counter>,
     dispatched: Family<OfFlow, Counter>,
     waiting: Family<OfFlow, Number>,
@@ -92,7 +92,7 @@ pub struct Meters {
     pub kinds: Arc<Kinds>,
 }
 
-impl Meters {
+impl FairnessMetrics {
     /// `limits`: of reads and of writes.
     pub fn new(registry: &mut Registry, limits: [usize; 2]) -> Self {
         let meters = Self {
@@ -158,13 +158,13 @@ impl Meters {
         }
     }
 
-    pub fn flow(&self, level: &str, flow: &str) -> FlowMeters {
+    pub fn flow(&self, level: &str, flow: &str) -> FlowMetrics {
         let (priority_level, flow_schema): (Arc<str>, Arc<str>) = (level.into(), flow.into());
         let of = OfFlow { priority_level: priority_level.clone(), flow_schema: flow_schema.clone() };
         let waited = Waited { priority_level: priority_level.clone(), flow_schema: flow_schema.clone(), execute: "true" };
         let ran = |r#type| Ran { priority_level: priority_level.clone(), flow_schema: flow_schema.clone(), r#type };
         // Each is cloned: a family would wait for itself while two of its metrics are looked at.
-        FlowMeters {
+        FlowMetrics {
             all: self.clone(),
             dispatched: self.dispatched.get_or_create_owned(&of),
             waiting: self.waiting.get_or_create_owned(&of),
@@ -201,8 +201,8 @@ impl Meters {
     }
 }
 
-pub struct FlowMeters {
-    all: Meters,
+pub struct FlowMetrics {
+    all: FairnessMetrics,
     of: OfFlow,
     dispatched: Counter,
     waiting: Number,
@@ -217,7 +217,7 @@ pub struct FlowMeters {
     watches: Histogram,
 }
 
-impl FlowMeters {
+impl FlowMetrics {
     pub fn began(&self, now: Instant, width: Width, is_write: bool) {
         self.dispatched.inc();
         self.running.inc();

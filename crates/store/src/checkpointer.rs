@@ -53,7 +53,7 @@ struct Work {
 
 /// Where the keeper finds what it should do next; orders that were not begun yet merge.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct Mailbox {
     orders: Mutex<Orders>,
     changed: Condvar,
     store_bytes: AtomicU64,
@@ -64,7 +64,7 @@ pub(crate) struct Desk {
 }
 
 /// The keeper does nothing while this lives.
-pub(crate) struct Still<'a>(&'a Desk);
+pub(crate) struct Still<'a>(&'a Mailbox);
 
 impl Drop for Still<'_> {
     fn drop(&mut self) {
@@ -73,7 +73,7 @@ impl Drop for Still<'_> {
     }
 }
 
-impl Desk {
+impl Mailbox {
     fn order(&self, change: impl FnOnce(&mut Orders)) {
         change(&mut self.orders.lock());
         self.changed.notify_one();
@@ -122,21 +122,21 @@ impl Desk {
     }
 
     /// Lets the keeper end what it does and begin nothing new: its lock is free for as long as the answer lives. Blocks until it is so.
-    pub fn hold_still(&self, keeper: &Mutex<Keeper>) -> Still<'_> {
+    pub fn hold_still(&self, checkpointer: &Mutex<Checkpointer>) -> Still<'_> {
         self.is_held.store(true, Ordering::Release);
         self.order(|_| ());
-        drop(keeper.lock());
+        drop(checkpointer.lock());
         Still(self)
     }
 
     /// The keeper for its next work, as soon as nobody holds it still.
-    fn lock<'a>(&self, keeper: &'a Mutex<Keeper>) -> MutexGuard<'a, Keeper> {
+    fn lock<'a>(&self, checkpointer: &'a Mutex<Checkpointer>) -> MutexGuard<'a, Checkpointer> {
         loop {
             self.changed.wait_while(&mut self.orders.lock(), |_| self.is_held.load(Ordering::Acquire));
-            let keeper = keeper.lock();
+            let checkpointer = checkpointer.lock();
             // Who holds it still says so before taking the lock: it has it, or waits for it now.
             if !self.is_held.load(Ordering::Acquire) {
-                return keeper;
+                return checkpointer;
             }
         }
     }
@@ -201,8 +201,8 @@ impl Desk {
     }
 }
 
-pub(crate) struct Keeper {
-    pub desk: Arc<Desk>,
+pub(crate) struct Checkpointer {
+    pub mailbox: Arc<Mailbox>,
     pub shared: Arc<Shared>,
     pub checkpoint: Checkpoint,
     pub segments: Segments,
@@ -214,25 +214,25 @@ pub(crate) struct Keeper {
     pub told_short: bool,
 }
 
-impl Keeper {
+impl Checkpointer {
     /// Serves until the store is closed. `guard` is let go before the closing is reported.
-    pub fn run<G>(keeper: Arc<Mutex<Self>>, desk: &Arc<Desk>, healthy: oneshot::Sender<()>, guard: G) {
-        let (pace, shared) = (desk.clone(), keeper.lock().shared.clone());
-        keeper.lock().checkpoint.pace = Box::new(move |took| {
+    pub fn run<G>(checkpointer: Arc<Mutex<Self>>, mailbox: &Arc<Mailbox>, healthy: oneshot::Sender<()>, guard: G) {
+        let (pace, shared) = (mailbox.clone(), checkpointer.lock().shared.clone());
+        checkpointer.lock().checkpoint.pace = Box::new(move |took| {
             // Whoever writes comes first, but not so far that memory grows without end.
             if !shared.state.read().index.shelf.residents.is_behind() {
                 pace.rest(took);
             }
         });
-        keeper.lock().measure(desk);
+        checkpointer.lock().measure(mailbox);
         loop {
-            let work = desk.take();
-            let mut this = desk.lock(&keeper);
+            let work = mailbox.take();
+            let mut this = mailbox.lock(&checkpointer);
             let mut result = this.save_as_ordered();
             if work.sweep && result.is_ok() {
-                result = this.sweep(&|took| desk.rest(took * SWEEP_REST));
+                result = this.sweep(&|took| mailbox.rest(took * SWEEP_REST));
             }
-            this.measure(desk);
+            this.measure(mailbox);
             drop(this);
             if let Err(error) = &result {
                 tracing::warn!(%error, "the applied state could not be saved; nothing is lost, but the log grows until it can");
@@ -241,7 +241,7 @@ impl Keeper {
                 let _ = done.send(result.clone());
             }
             if let Some(close) = work.close {
-                drop((keeper, guard));
+                drop((checkpointer, guard));
                 if let Some(done) = close {
                     let _ = done.send(result);
                 }
@@ -249,31 +249,31 @@ impl Keeper {
                 return;
             }
             if result.is_err() {
-                desk.order(|again| (again.save.is_due, again.work.sweep) = (true, again.work.sweep || work.sweep));
-                desk.pause();
+                mailbox.order(|again| (again.save.is_due, again.work.sweep) = (true, again.work.sweep || work.sweep));
+                mailbox.pause();
             }
         }
     }
 
     /// Looks how full the disk is. One that was full must have room for a reserve and a file of the log before the store grows again.
-    pub fn measure(&mut self, desk: &Desk) {
-        let was_short = desk.is_short();
+    pub fn measure(&mut self, mailbox: &Mailbox) {
+        let was_short = mailbox.is_short();
         let is_short = !self.checkpoint.has_reserve() || (was_short && !self.checkpoint.has_room());
-        desk.is_short.store(is_short, Ordering::Relaxed);
+        mailbox.is_short.store(is_short, Ordering::Relaxed);
         if is_short && !std::mem::replace(&mut self.told_short, is_short) {
             tracing::warn!("the disk is full: the datastore accepts only requests that free space");
         } else if !is_short && std::mem::take(&mut self.told_short) {
             tracing::info!("there is space on the disk again");
         }
-        desk.store_bytes.store(self.checkpoint.size_bytes(), Ordering::Relaxed);
+        mailbox.store_bytes.store(self.checkpoint.size_bytes(), Ordering::Relaxed);
     }
 
     /// Saves, and tells those who wait for that.
     fn save_as_ordered(&mut self) -> Result<(), KvError> {
-        let SaveOrder { waiting, views, .. } = self.desk.take_save();
+        let SaveOrder { waiting, views, .. } = self.mailbox.take_save();
         let result = self.save();
-        let desk = self.desk.clone();
-        self.measure(&desk);
+        let mailbox = self.mailbox.clone();
+        self.measure(&mailbox);
         for view in views {
             let none = || KvError::Internal("nothing is saved".into());
             let _ = view.send(result.clone().and_then(|()| self.checkpoint.view().ok_or_else(none)));
@@ -354,7 +354,7 @@ impl Keeper {
             }
             self.checkpoint.bury(&removed);
             removed.clear();
-            if !more || self.desk.is_closing() {
+            if !more || self.mailbox.is_closing() {
                 break;
             }
             rest(took);
@@ -362,7 +362,7 @@ impl Keeper {
         }
         self.checkpoint.settle()?;
         self.publish();
-        while !self.desk.is_closing() && self.checkpoint.tidy()? {
+        while !self.mailbox.is_closing() && self.checkpoint.tidy()? {
             self.publish();
             self.save_if_due()?;
         }
@@ -370,6 +370,6 @@ impl Keeper {
     }
 
     fn save_if_due(&mut self) -> Result<(), KvError> {
-        if self.desk.is_save_due() { self.save_as_ordered() } else { Ok(()) }
+        if self.mailbox.is_save_due() { self.save_as_ordered() } else { Ok(()) }
     }
 }

@@ -36,14 +36,14 @@ impl Group {
 
 pub(crate) type Inbox = mpsc::UnboundedReceiver<Message>;
 
-pub(crate) struct Inlet {
+pub(crate) struct CommitQueue {
     writer: mpsc::UnboundedSender<Message>,
     places: Arc<Semaphore>,
     gathered: Mutex<Group>,
 }
 
 /// Sends the group on, also when its own sender gives up.
-struct First<'i>(&'i Inlet, u64);
+struct First<'i>(&'i CommitQueue, u64);
 
 impl Drop for First<'_> {
     fn drop(&mut self) {
@@ -51,7 +51,7 @@ impl Drop for First<'_> {
     }
 }
 
-impl Inlet {
+impl CommitQueue {
     pub fn new() -> (Self, Inbox) {
         let (writer, inbox) = mpsc::unbounded_channel();
         (Self { writer, places: Arc::new(Semaphore::new(QUEUE_COMMANDS)), gathered: Mutex::default() }, inbox)
@@ -129,37 +129,37 @@ mod tests {
 
     #[tokio::test]
     async fn those_who_come_together_go_together() {
-        let (inlet, mut inbox) = Inlet::new();
-        inlet.send(proposal()).await;
+        let (commit_queue, mut inbox) = CommitQueue::new();
+        commit_queue.send(proposal()).await;
         assert_eq!(sizes(&mut inbox), [1]);
-        futures::future::join_all((0..ENOUGH + 3).map(|_| inlet.send(proposal()))).await;
+        futures::future::join_all((0..ENOUGH + 3).map(|_| commit_queue.send(proposal()))).await;
         assert_eq!(sizes(&mut inbox), [ENOUGH, 3]);
     }
 
     #[tokio::test]
     async fn those_who_came_go_when_the_first_gives_up_or_the_store_closes() {
-        let (inlet, mut inbox) = Inlet::new();
-        let mut first = Box::pin(inlet.send(proposal()));
-        assert!((&mut first).now_or_never().is_none() && inlet.send(proposal()).now_or_never().is_some());
+        let (commit_queue, mut inbox) = CommitQueue::new();
+        let mut first = Box::pin(commit_queue.send(proposal()));
+        assert!((&mut first).now_or_never().is_none() && commit_queue.send(proposal()).now_or_never().is_some());
         assert_eq!(sizes(&mut inbox), [0; 0]);
         drop(first);
         assert_eq!(sizes(&mut inbox), [2]);
 
-        let mut first = Box::pin(inlet.send(proposal()));
-        assert!((&mut first).now_or_never().is_none() && inlet.close(oneshot::channel().0));
+        let mut first = Box::pin(commit_queue.send(proposal()));
+        assert!((&mut first).now_or_never().is_none() && commit_queue.close(oneshot::channel().0));
         first.await;
         assert_eq!(sizes(&mut inbox), [1, 0]);
     }
 
     #[tokio::test]
     async fn senders_wait_for_a_place_and_hear_of_a_writer_that_is_gone() {
-        let (inlet, inbox) = Inlet::new();
+        let (commit_queue, inbox) = CommitQueue::new();
         for _ in 0..QUEUE_COMMANDS {
-            inlet.send(proposal()).await;
+            commit_queue.send(proposal()).await;
         }
         let (reply, answer) = oneshot::channel();
-        let mut late = Box::pin(inlet.send(Proposal { reply, ..proposal() }));
-        assert!((&mut late).now_or_never().is_none() && inlet.gathered.lock().proposals.is_empty());
+        let mut late = Box::pin(commit_queue.send(Proposal { reply, ..proposal() }));
+        assert!((&mut late).now_or_never().is_none() && commit_queue.gathered.lock().proposals.is_empty());
         drop(inbox);
         late.await;
         assert!(answer.await.is_err());
@@ -167,17 +167,17 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn nothing_is_left_behind() {
-        let (inlet, mut inbox) = Inlet::new();
-        let inlet = Arc::new(inlet);
+        let (commit_queue, mut inbox) = CommitQueue::new();
+        let commit_queue = Arc::new(commit_queue);
         for number in 0..40 {
-            let inlet = inlet.clone();
+            let commit_queue = commit_queue.clone();
             tokio::spawn(async move {
                 for _ in 0..number * 50 {
-                    inlet.send(proposal()).await;
+                    commit_queue.send(proposal()).await;
                 }
             });
         }
-        drop(inlet);
+        drop(commit_queue);
         let mut count = 0;
         while let Some(Message::Propose(group)) = inbox.recv().await {
             count += group.proposals.len();

@@ -15,9 +15,9 @@ pub fn count() -> usize {
 
 /// They end when the tasks that they were made for stop.
 #[derive(Clone)]
-pub struct Lanes(Arc<(Vec<Handle>, AtomicUsize)>);
+pub struct CoreRuntimes(Arc<(Vec<Handle>, AtomicUsize)>);
 
-impl Lanes {
+impl CoreRuntimes {
     /// `name`: what the threads are called.
     pub fn new(name: &str, tasks: &Tasks) -> std::io::Result<Self> {
         let lane = |_| {

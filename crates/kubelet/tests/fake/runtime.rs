@@ -49,13 +49,13 @@ pub struct Held {
 }
 
 #[derive(Clone)]
-pub struct Played {
+pub struct Fake {
     pub held: Arc<Mutex<Held>>,
     events: Events,
     feed: broadcast::Sender<pb::ContainerEventResponse>,
 }
 
-impl Played {
+impl Fake {
     pub fn new(events: Events) -> Self {
         Self { held: Arc::default(), events, feed: broadcast::channel(16).0 }
     }

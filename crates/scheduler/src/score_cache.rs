@@ -12,7 +12,7 @@ const KEPT: usize = 8;
 const UNKNOWN: i64 = i64::MIN;
 
 /// For one sort of pods a number for each node, such as the sum of the scores that `Plugin::scores_resources` speaks of.
-pub struct Worth {
+pub struct NodeScores {
     /// The first of them.
     pod: Arc<PodInfo>,
     /// How many changes the cluster's journal had.
@@ -21,7 +21,7 @@ pub struct Worth {
     scores: Vec<i64>,
 }
 
-impl Worth {
+impl NodeScores {
     pub fn of(&self, place: u32) -> Option<i64> {
         self.scores.get(place as usize).copied().filter(|score| *score != UNKNOWN)
     }
@@ -41,14 +41,14 @@ pub fn requests_the_same(one: &PodInfo, other: &PodInfo) -> bool {
 
 /// The one that was used last is last.
 #[derive(Default)]
-pub struct Worths(Vec<Worth>);
+pub struct ScoreCache(Vec<NodeScores>);
 
-impl Worths {
+impl ScoreCache {
     /// Without what is out of date. It is the caller's then, who puts it back.
-    pub fn take(&mut self, pod: &Arc<PodInfo>, are_alike: fn(&PodInfo, &PodInfo) -> bool, journal: &Journal, places: usize) -> Worth {
+    pub fn take(&mut self, pod: &Arc<PodInfo>, are_alike: fn(&PodInfo, &PodInfo) -> bool, journal: &Journal, places: usize) -> NodeScores {
         let mut worth = match self.0.iter().rposition(|worth| are_alike(&worth.pod, pod)) {
             Some(at) => self.0.remove(at),
-            None => Worth { pod: pod.clone(), then: journal.now(), scores: Vec::new() },
+            None => NodeScores { pod: pod.clone(), then: journal.now(), scores: Vec::new() },
         };
         match journal.since(worth.then) {
             Some(changed) => {
@@ -61,7 +61,7 @@ impl Worths {
         worth
     }
 
-    pub fn put(&mut self, worth: Worth) {
+    pub fn put(&mut self, worth: NodeScores) {
         if self.0.len() == KEPT {
             self.0.remove(0);
         }
@@ -81,16 +81,16 @@ mod tests {
             );
             Arc::new(PodInfo::new(Arc::new(codec::Codec::decode(text.as_bytes()).unwrap())))
         };
-        let (mut worths, mut journal) = (Worths::default(), Journal::default());
-        let mut worth = worths.take(&pod("a", "1"), requests_the_same, &journal, 2);
+        let (mut score_cache, mut journal) = (ScoreCache::default(), Journal::default());
+        let mut worth = score_cache.take(&pod("a", "1"), requests_the_same, &journal, 2);
         assert_eq!((worth.of(0), worth.of(1)), (None, None));
         (0..2).for_each(|place| worth.set(place, 7));
-        worths.put(worth);
+        score_cache.put(worth);
         journal.note(1);
-        let other = worths.take(&pod("b", "2"), requests_the_same, &journal, 3);
+        let other = score_cache.take(&pod("b", "2"), requests_the_same, &journal, 3);
         assert_eq!(other.of(0), None);
-        worths.put(other);
-        let again = worths.take(&pod("c", "1"), requests_the_same, &journal, 3);
+        score_cache.put(other);
+        let again = score_cache.take(&pod("c", "1"), requests_the_same, &journal, 3);
         assert_eq!((again.of(0), again.of(1), again.of(2)), (Some(7), None, None));
     }
 }

@@ -6,12 +6,12 @@ use container_api::cri::PodSandboxState::{SandboxNotready, SandboxReady};
 use kubelet::runtime::pleg::Pleg;
 use tokio::sync::mpsc;
 
-use crate::runtime::{Events, Played};
+use crate::runtime::{Events, Fake};
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_node_stays_healthy_and_a_change_is_seen_whatever_the_event_stream_does() {
     for events in [Events::Unimplemented, Events::WithTheFirst, Events::Never] {
-        let runtime = Played::new(events);
+        let runtime = Fake::new(events);
         let pleg = Pleg::new(runtime.connect().await);
         pleg.prime().await.expect("the first list");
         let (send, mut changed) = mpsc::channel(16);
@@ -31,7 +31,7 @@ async fn a_quiet_node_stays_healthy_and_a_change_is_seen_whatever_the_event_stre
 
 #[tokio::test(start_paused = true)]
 async fn an_event_tells_sooner_than_a_list() {
-    let runtime = Played::new(Events::WithTheFirst);
+    let runtime = Fake::new(Events::WithTheFirst);
     let pleg = Pleg::new(runtime.connect().await);
     let (send, mut changed) = mpsc::channel(16);
     let running = tokio::spawn(pleg.run(send));
@@ -47,7 +47,7 @@ async fn an_event_tells_sooner_than_a_list() {
 
 #[tokio::test(start_paused = true)]
 async fn a_runtime_without_events_is_not_asked_all_the_time() {
-    let runtime = Played::new(Events::Unimplemented);
+    let runtime = Fake::new(Events::Unimplemented);
     let (send, _changed) = mpsc::channel(16);
     let running = tokio::spawn(Pleg::new(runtime.connect().await).run(send));
     tokio::time::sleep(Duration::from_secs(3600)).await;
@@ -57,7 +57,7 @@ async fn a_runtime_without_events_is_not_asked_all_the_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_runtime_that_no_longer_answers_makes_the_node_unhealthy() {
-    let runtime = Played::new(Events::Never);
+    let runtime = Fake::new(Events::Never);
     runtime.put_sandbox("a", SandboxNotready);
     let pleg = Pleg::new(runtime.connect().await);
     let (send, _changed) = mpsc::channel(16);

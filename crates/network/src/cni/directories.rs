@@ -6,8 +6,6 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use base::Order;
-
 /// The name of our configuration file; runtimes take the first of the folder.
 pub const CONFLIST: &str = "10-oxikube.conflist";
 /// The plugin's names: its own, and that of the one that runtimes call for each pod's `lo`.
@@ -106,7 +104,7 @@ pub fn others(conf_dir: &Path) -> io::Result<Vec<String>> {
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
     let is_network = |name: &String| [".conf", ".conflist", ".json"].iter().any(|end| name.ends_with(end)) && !name.contains("loopback");
     let mut names: Vec<String> = names.filter(|name| is_network(name) && name != CONFLIST).collect();
-    names.order();
+    names.sort();
     Ok(names)
 }
 

@@ -3,7 +3,7 @@
 use container_api::cri::CgroupDriver;
 use kubelet::cgroups::Driver;
 
-use crate::runtime::{Events, Played};
+use crate::runtime::{Events, Fake};
 
 #[tokio::test(start_paused = true)]
 async fn the_runtime_says_which_cgroup_driver_it_uses() {
@@ -15,7 +15,7 @@ async fn the_runtime_says_which_cgroup_driver_it_uses() {
         ("an old CRI-O", None, None, None),
     ];
     for (name, driver, config, expected) in cases {
-        let runtime = Played::new(Events::Unimplemented);
+        let runtime = Fake::new(Events::Unimplemented);
         runtime.held.lock().driver = driver;
         runtime.held.lock().config = config.map(str::to_owned);
         let told = runtime.connect().await.cgroup_driver().await.expect("an answer");

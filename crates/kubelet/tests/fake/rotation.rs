@@ -2,11 +2,11 @@
 
 use kubelet::rotation;
 
-use crate::runtime::{Events, Played};
+use crate::runtime::{Events, Fake};
 
 #[tokio::test]
 async fn a_log_is_never_lost() {
-    let runtime = Played::new(Events::Unimplemented);
+    let runtime = Fake::new(Events::Unimplemented);
     let cri = runtime.connect().await;
     let dir = tempfile::tempdir().expect("a folder");
     let log = dir.path().join("0.log");

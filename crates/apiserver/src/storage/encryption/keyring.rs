@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use store::{Compare, KeyRange, Kv, KvError, Op, PutRequest, RangeRequest, Txn};
 
 use super::cipher::{Cipher, random};
-use super::{Current, Sealing};
+use super::{Current, Encryption};
 
 /// The datastore key of the list.
 pub const RECORD: &str = "/registry/oxikube/encryption-keys";
@@ -180,7 +180,7 @@ impl Keyring {
         let names = std::iter::once(active).chain(state.secrets.keys().filter(|name| *name != active));
         let keys: Vec<Key> = names.filter_map(|name| state.key(name).ok()).collect();
         if !keys.is_empty() {
-            self.current.set(Sealing::parse(&configuration(&keys)).map_err(|_| KeyringError::Damaged)?);
+            self.current.set(Encryption::parse(&configuration(&keys)).map_err(|_| KeyringError::Damaged)?);
         }
         state.record = record;
         Ok(())

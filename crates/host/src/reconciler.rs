@@ -6,14 +6,14 @@ use crate::{Entry, Error, Net, Result};
 
 /// One owner's tables.
 #[derive(Debug, Default)]
-pub struct Keeper {
+pub struct TableReconciler {
     /// What was written last; `None` if the kernel's state is not known.
     written: Option<Ruleset>,
     /// The packet filter's generation at which the tables were whole.
     seen: Option<u32>,
 }
 
-/// What `Keeper::write` found and did.
+/// What `TableReconciler::write` found and did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Unchanged,
@@ -22,7 +22,7 @@ pub enum Outcome {
     Restored,
 }
 
-impl Keeper {
+impl TableReconciler {
     /// True if anybody changed the packet filter since the tables were last looked at: time to `write` again. One small question
     /// to the kernel.
     pub fn is_disturbed(&self, net: &dyn Net) -> Result<bool> {
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn what_somebody_flushed_is_written_again() {
         let net = FakeNet::default();
-        let mut keeper = Keeper::default();
+        let mut keeper = TableReconciler::default();
         let mut write = |rule: &str| keeper.write(&net, ruleset(rule)).unwrap();
         assert_eq!(write("accept"), Outcome::Changed);
         assert_eq!(write("accept"), Outcome::Unchanged);

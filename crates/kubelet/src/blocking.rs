@@ -3,7 +3,7 @@
 use std::any::Any;
 
 /// Runs `work` on a thread that may block.
-pub async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     *run(Box::new(move || Box::new(work()))).await.downcast().expect("it is what the work gave")
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::{MemberOptions, RaftStatus};
 
 #[derive(Debug)]
-pub(crate) struct Board {
+pub(crate) struct SharedStatus {
     status: Mutex<RaftStatus>,
     /// Told when leader, role or `stopped` change.
     changes: watch::Sender<RaftStatus>,
@@ -19,7 +19,7 @@ pub(crate) struct Board {
     successor: AtomicU64,
 }
 
-impl Board {
+impl SharedStatus {
     pub fn new(options: &MemberOptions) -> Self {
         let status = RaftStatus { cluster_id: options.cluster_id, member_id: options.member_id, ..RaftStatus::default() };
         Self {

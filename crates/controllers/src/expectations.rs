@@ -16,7 +16,7 @@ pub const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 /// The writes of one controller to one kind, by the key that they were made for.
 #[derive(Default)]
-pub struct Written {
+pub struct Expectations {
     keys: Mutex<HashMap<ObjectKey, Pending>>,
 }
 
@@ -28,7 +28,7 @@ struct Pending {
     at: Instant,
 }
 
-impl Written {
+impl Expectations {
     /// An object was created or changed for `key`.
     pub fn changed<K: Object>(&self, key: &ObjectKey, object: &K) {
         self.reached(key, client::meta::revision_of(object.meta()));

@@ -14,7 +14,7 @@ use super::core::Core;
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 
 /// A key in the line. Dropping it leaves the line, unless it is kept.
-pub struct Place {
+pub struct Waiter {
     core: Arc<Core>,
     /// In the name of whoever waits.
     engine: Engine,
@@ -33,7 +33,7 @@ pub fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-impl Place {
+impl Waiter {
     /// Joins the line, or takes up the place that the lease has in it; then the value is renewed.
     pub async fn join(core: &Arc<Core>, engine: Engine, name: &[u8], lease: LeaseId, value: Bytes) -> Result<Self, Status> {
         let refuse = |error| core.refuse_as_client(error);
@@ -88,7 +88,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Waiter {
     fn drop(&mut self) {
         if self.is_kept {
             return;

@@ -38,11 +38,11 @@ pub enum SealError {
 
 /// The ways of all resources. Nothing is encrypted without any.
 #[derive(Default)]
-pub struct Sealing {
+pub struct Encryption {
     ways: HashMap<GroupResource, Vec<Arc<Way>>>,
 }
 
-impl Sealing {
+impl Encryption {
     pub fn parse(text: &str) -> Result<Self, String> {
         let configuration: Configuration = file::parse(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])?;
         let mut errors = FieldErrors::default();
@@ -183,7 +183,7 @@ fn named(stored: &[u8]) -> String {
 /// What holds now; it may change while the server runs.
 #[derive(Default)]
 pub struct Current {
-    sealing: RwLock<Arc<Sealing>>,
+    sealing: RwLock<Arc<Encryption>>,
     file: Option<Living>,
     pub changes: tokio::sync::watch::Sender<()>,
 }
@@ -192,11 +192,11 @@ impl Current {
     pub fn load(path: Option<&std::path::Path>) -> Result<Self, String> {
         let Some(path) = path.filter(|path| !path.as_os_str().is_empty()) else { return Ok(Self::default()) };
         let file = Living::read("--encryption-provider-config", path)?;
-        let sealing = Sealing::parse(&file.text).map_err(|error| file.wrong(&error))?;
+        let sealing = Encryption::parse(&file.text).map_err(|error| file.wrong(&error))?;
         Ok(Self { sealing: RwLock::new(Arc::new(sealing)), file: Some(file), ..Self::default() })
     }
 
-    pub fn now(&self) -> Arc<Sealing> {
+    pub fn now(&self) -> Arc<Encryption> {
         self.sealing.read().clone()
     }
 
@@ -213,13 +213,13 @@ impl Current {
     }
 
     async fn take(&self, text: &str) -> Result<(), String> {
-        let sealing = Sealing::parse(text)?;
+        let sealing = Encryption::parse(text)?;
         sealing.prepare().await?;
         self.set(sealing);
         Ok(())
     }
 
-    fn set(&self, sealing: Sealing) {
+    fn set(&self, sealing: Encryption) {
         *self.sealing.write() = Arc::new(sealing);
         self.changes.send_replace(());
     }
@@ -234,16 +234,16 @@ mod tests {
     const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";
     const OTHER: &str = "MDEyMzQ1Njc4OWFiY2RlZg==";
 
-    fn parse(resources: Value) -> Result<Sealing, String> {
+    fn parse(resources: Value) -> Result<Encryption, String> {
         let kind = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources});
-        Sealing::parse(&kind.to_string())
+        Encryption::parse(&kind.to_string())
     }
 
     fn provider(kind: &str, name: &str, secret: &str) -> Value {
         json!({kind: {"keys": [{"name": name, "secret": secret}]}})
     }
 
-    fn of(resources: &[&str], providers: &[Value]) -> Sealing {
+    fn of(resources: &[&str], providers: &[Value]) -> Encryption {
         parse(json!([{"resources": resources, "providers": providers}])).unwrap()
     }
 
@@ -295,7 +295,7 @@ mod tests {
         let sealed = of(&["secrets"], &[provider("aesgcm", "key1", KEY)]).seal(SECRETS, PLACE, OBJECT.into()).unwrap();
         assert_eq!(wrong.open(SECRETS, PLACE, sealed), Err(SealError::WrongKey("aesgcm:v1:key1".into())));
         assert_eq!(wrong.open(SECRETS, PLACE, stored.clone()), Err(SealError::NoKey("aescbc:v1:key1".into())));
-        assert_eq!(Sealing::default().open(SECRETS, PLACE, stored), Err(SealError::NoKey("aescbc:v1:key1".into())));
+        assert_eq!(Encryption::default().open(SECRETS, PLACE, stored), Err(SealError::NoKey("aescbc:v1:key1".into())));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! How long the kubelet's own work takes and how it ends, by the names that dashboards and alerts about nodes read (pkg/kubelet/metrics/metrics.go).
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::time::Duration;
 
+use base::scrape::{Family, Kind, Labels, labels};
 use base::times::Times;
 use parking_lot::Mutex;
 
@@ -81,44 +81,42 @@ struct Renewals {
 
 #[derive(Default)]
 struct Seen {
-    /// By labels.
-    times: BTreeMap<(Work, String), Times>,
+    times: BTreeMap<(Work, Labels), Times>,
     /// Calls to the runtime that failed, by labels.
-    failed: BTreeMap<String, u64>,
-    /// By labels.
-    evictions: BTreeMap<String, u64>,
+    failed: BTreeMap<Labels, u64>,
+    evictions: BTreeMap<Labels, u64>,
     /// Nothing is said of a certificate that others renew.
     renewals: [Option<Renewals>; 2],
 }
 
 #[derive(Default)]
-pub struct Meters(Mutex<Seen>);
+pub struct Metrics(Mutex<Seen>);
 
-impl Meters {
+impl Metrics {
     pub fn took(&self, work: Work, took: Duration) {
-        self.add(work, String::new(), took);
+        self.add(work, Labels::new(), took);
     }
 
     /// For work that is told apart by `operation_type`.
     pub fn operation(&self, work: Work, operation: &str, took: Duration) {
-        self.add(work, format!("operation_type=\"{operation}\""), took);
+        self.add(work, labels(&[("operation_type", operation)]), took);
     }
 
     pub fn call(&self, operation: &str, took: Duration, has_failed: bool) {
         self.operation(Work::Call, operation, took);
         if has_failed {
-            *self.0.lock().failed.entry(format!("operation_type=\"{operation}\"")).or_default() += 1;
+            *self.0.lock().failed.entry(labels(&[("operation_type", operation)])).or_default() += 1;
         }
     }
 
     pub fn mounted(&self, plugin: &str, took: Duration, is_done: bool) {
         let status = if is_done { "success" } else { "fail-unknown" };
-        let labels = format!("migrated=\"false\",operation_name=\"volume_mount\",status=\"{status}\",volume_plugin=\"{plugin}\"");
+        let labels = labels(&[("migrated", "false"), ("operation_name", "volume_mount"), ("status", status), ("volume_plugin", plugin)]);
         self.add(Work::Storage, labels, took);
     }
 
     pub fn evicted(&self, signal: &str) {
-        *self.0.lock().evictions.entry(format!("eviction_signal=\"{signal}\"")).or_default() += 1;
+        *self.0.lock().evictions.entry(labels(&[("eviction_signal", signal)])).or_default() += 1;
     }
 
     /// `None` while there is no such certificate.
@@ -130,21 +128,18 @@ impl Meters {
         self.0.lock().renewals[which as usize].get_or_insert_default().failed += 1;
     }
 
-    fn add(&self, work: Work, labels: String, took: Duration) {
+    fn add(&self, work: Work, labels: Labels, took: Duration) {
         self.0.lock().times.entry((work, labels)).or_insert_with(|| Times::new(work.family().2)).add(took);
     }
 
     pub fn write(&self, out: &mut String) {
         let seen = self.0.lock();
-        let mut last = None;
+        let mut families = BTreeMap::new();
         for ((work, labels), times) in &seen.times {
             let (name, help, _) = work.family();
-            // Writing to a String cannot fail.
-            if last.replace(*work) != Some(*work) {
-                _ = write!(out, "# HELP {name} {help}\n# TYPE {name} histogram\n");
-            }
-            times.write(name, labels, out);
+            times.add_to(families.entry(work).or_insert_with(|| Family::new(name, Kind::HISTOGRAM, help)), labels);
         }
+        families.into_values().for_each(|family| family.write(out));
         let calls = seen.times.iter().filter(|((work, _), _)| *work == Work::Call).map(|((_, labels), times)| (labels, times.count()));
         counter("kubelet_runtime_operations_total", "Cumulative number of runtime operations", calls, out);
         let failed = seen.failed.iter().map(|(labels, count)| (labels, *count));
@@ -153,19 +148,17 @@ impl Meters {
         counter("kubelet_evictions", "Cumulative number of pod evictions by eviction signal", evictions, out);
         for (renewals, (ttl, errors)) in seen.renewals.iter().zip(RENEWED) {
             let Some(Renewals { ends, failed }) = renewals else { continue };
-            let left = ends.map_or_else(|| "+Inf".to_owned(), |at| (at.as_second() - base::clock::now().as_second()).to_string());
-            _ = write!(out, "# HELP {ttl} Seconds until the certificate expires\n# TYPE {ttl} gauge\n{ttl} {left}\n");
-            _ = write!(out, "# HELP {errors} Renewals of the certificate that failed\n# TYPE {errors} counter\n{errors} {failed}\n");
+            let left = ends.map_or(f64::INFINITY, |at| (at.as_second() - base::clock::now().as_second()) as f64);
+            *out += &Family::single(ttl, Kind::GAUGE, "Seconds until the certificate expires", &[], left);
+            *out += &Family::single(errors, Kind::COUNTER, "Failed certificate renewals", &[], *failed as f64);
         }
     }
 }
 
-fn counter<'s>(name: &str, help: &str, samples: impl Iterator<Item = (&'s String, u64)>, out: &mut String) {
-    let mut samples = samples.peekable();
-    if samples.peek().is_some() {
-        _ = write!(out, "# HELP {name} {help}\n# TYPE {name} counter\n");
-        samples.for_each(|(labels, count)| _ = writeln!(out, "{name}{{{labels}}} {count}"));
-    }
+fn counter<'s>(name: &str, help: &str, samples: impl Iterator<Item = (&'s Labels, u64)>, out: &mut String) {
+    let mut family = Family::new(name, Kind::COUNTER, help);
+    samples.for_each(|(labels, count)| family.add(labels, count as f64));
+    family.write(out);
 }
 
 #[cfg(test)]
@@ -174,7 +167,7 @@ mod tests {
 
     #[test]
     fn names_and_labels_are_upstreams() {
-        let meters = Meters::default();
+        let meters = Metrics::default();
         meters.call("create_container", Duration::from_millis(10), false);
         meters.call("create_container", Duration::from_millis(20), true);
         meters.operation(Work::PodSync, "create", Duration::from_secs(1));
@@ -198,7 +191,7 @@ mod tests {
 
     #[test]
     fn evictions_and_certificates_are_told() {
-        let (meters, mut text) = (Meters::default(), String::new());
+        let (meters, mut text) = (Metrics::default(), String::new());
         meters.write(&mut text);
         assert_eq!(text, "", "no certificate is renewed here");
         meters.evicted("memory.available");
@@ -209,7 +202,7 @@ mod tests {
         for line in [
             r#"kubelet_evictions{eviction_signal="memory.available"} 1"#,
             "kubelet_certificate_manager_client_expiration_renew_errors 0",
-            "kubelet_certificate_manager_server_ttl_seconds +Inf",
+            "kubelet_certificate_manager_server_ttl_seconds inf",
             "kubelet_server_expiration_renew_errors 1",
         ] {
             assert!(text.lines().any(|seen| seen == line), "{line}\n{text}");

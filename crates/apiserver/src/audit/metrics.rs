@@ -16,7 +16,7 @@ struct OfLevel {
 }
 
 #[derive(Clone, Default)]
-pub struct Meters {
+pub struct AuditMetrics {
     /// Events that were made.
     pub events: Counter,
     /// Requests that were refused because they could not be written down.
@@ -25,7 +25,7 @@ pub struct Meters {
     levels: Family<OfLevel, Counter>,
 }
 
-impl Meters {
+impl AuditMetrics {
     pub fn new(registry: &mut Registry) -> Self {
         let meters = Self::default();
         let registry = registry.sub_registry_with_prefix("apiserver_audit");

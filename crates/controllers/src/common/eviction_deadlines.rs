@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 type Seen = Vec<(String, Option<String>, Timestamp)>;
 
 #[derive(Default)]
-pub struct Doomed(Mutex<HashMap<ObjectKey, Seen>>);
+pub struct EvictionDeadlines(Mutex<HashMap<ObjectKey, Seen>>);
 
 /// One look at the taints of an object.
 pub struct Sight {
@@ -21,7 +21,7 @@ pub struct Sight {
     now: Timestamp,
 }
 
-impl Doomed {
+impl EvictionDeadlines {
     /// The object is forgotten, unless the sight is given to `keep`.
     pub fn look(&self, key: &ObjectKey, now: Timestamp) -> Sight {
         Sight { before: self.0.lock().remove(key), seen: Vec::new(), now }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn each_taint_has_its_own_time_for_as_long_as_it_stays() {
-        let (doomed, key) = (Doomed::default(), ObjectKey::new("n", "p"));
+        let (doomed, key) = (EvictionDeadlines::default(), ObjectKey::new("n", "p"));
         let look = |taints: &[&str], now: i64| {
             let mut sight = doomed.look(&key, Timestamp::from_second(now).expect("in range"));
             let times: Vec<i64> = taints.iter().map(|taint| sight.since(taint, &None, None).as_second()).collect();

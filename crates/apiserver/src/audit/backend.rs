@@ -37,7 +37,7 @@ pub enum Form {
     Item,
 }
 
-pub struct Outlet {
+pub struct Backend {
     name: &'static str,
     form: Form,
     delivery: Delivery,
@@ -54,7 +54,7 @@ enum Later {
     Flush(oneshot::Sender<()>),
 }
 
-impl Outlet {
+impl Backend {
     pub fn new(name: &'static str, form: Form, delivery: Delivery, sink: Arc<dyn Sink>, lost: Counter) -> Self {
         let (later, waiting) = match delivery.mode {
             Mode::Batch => {
@@ -91,7 +91,7 @@ impl Outlet {
         };
         if encoded.is_none() {
             self.lost.inc();
-            tracing::error!(outlet = self.name, audit_id = event.id, "an audit event is too large even without its objects: it is lost");
+            tracing::error!(backend = self.name, audit_id = event.id, "an audit event is too large even without its objects: it is lost");
         }
         encoded
     }
@@ -102,13 +102,13 @@ impl Outlet {
             let written = self.sink.write(vec![event]).await;
             if let Err(error) = &written {
                 self.lost.inc();
-                tracing::error!(outlet = self.name, error, "cannot write an audit event");
+                tracing::error!(backend = self.name, error, "cannot write an audit event");
             }
             return written.is_ok() || self.delivery.mode != Mode::BlockingStrict;
         };
         if later.try_send(Later::Event(event)).is_err() {
             self.lost.inc();
-            tracing::error!(outlet = self.name, "dropped an audit event: the buffer (--audit-{}-batch-buffer-size) is full", self.name);
+            tracing::error!(backend = self.name, "dropped an audit event: the buffer (--audit-{}-batch-buffer-size) is full", self.name);
         }
         true
     }
@@ -182,7 +182,7 @@ impl Writer {
         let count = batch.len();
         if let Err(error) = self.sink.write(batch).await {
             self.lost.inc_by(count as u64);
-            tracing::error!(outlet = self.name, error, count, "audit events are lost");
+            tracing::error!(backend = self.name, error, count, "audit events are lost");
         }
     }
 
@@ -253,19 +253,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn batches_are_full_or_old() {
         let (tasks, seen) = (base::Tasks::new(), Arc::new(Seen::default()));
-        let outlet = Outlet::new("log", Form::Line, delivery(Mode::Batch), seen.clone(), Counter::default());
+        let backend = Backend::new("log", Form::Line, delivery(Mode::Batch), seen.clone(), Counter::default());
         for _ in 0..7 {
-            assert!(outlet.take("a".into()).await, "what finds no place is lost, the request goes on");
+            assert!(backend.take("a".into()).await, "what finds no place is lost, the request goes on");
         }
-        outlet.start(&tasks);
+        backend.start(&tasks);
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(*seen.0.lock(), [3]);
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(*seen.0.lock(), [3, 2]);
         let began = clock::monotonic();
         for _ in 0..3 {
-            outlet.take("a".into()).await;
-            outlet.flush().await;
+            backend.take("a".into()).await;
+            backend.flush().await;
         }
         assert_eq!(*seen.0.lock(), [3, 2, 1, 1, 1]);
         assert_eq!(began.elapsed().as_secs(), 1, "two at once, the third after a second");
@@ -275,8 +275,8 @@ mod tests {
     #[tokio::test]
     async fn only_strict_outlets_hold_requests_up() {
         for (mode, expected) in [(Mode::Blocking, true), (Mode::BlockingStrict, false)] {
-            let outlet = Outlet::new("log", Form::Line, delivery(mode), Arc::new(Seen::default()), Counter::default());
-            assert_eq!((outlet.take("good".into()).await, outlet.take("bad".into()).await), (true, expected));
+            let backend = Backend::new("log", Form::Line, delivery(mode), Arc::new(Seen::default()), Counter::default());
+            assert_eq!((backend.take("good".into()).await, backend.take("bad".into()).await), (true, expected));
         }
     }
 }

@@ -31,7 +31,7 @@ impl Tried {
 }
 
 /// A look at all nodes.
-pub struct Look {
+pub struct FilterResults {
     /// For whom it was.
     pub pod: Arc<PodInfo>,
     /// How many changes the cluster's journal had.
@@ -45,16 +45,16 @@ pub struct Look {
 
 /// The newest last.
 #[derive(Default)]
-pub struct Looks(Vec<Look>);
+pub struct FilterCache(Vec<FilterResults>);
 
-impl Looks {
+impl FilterCache {
     /// The look that was made for such a pod. It is the caller's then, who puts it back.
-    pub fn take(&mut self, pod: &PodInfo) -> Option<Look> {
+    pub fn take(&mut self, pod: &PodInfo) -> Option<FilterResults> {
         let at = self.0.iter().position(|look| asks_the_same(&look.pod, pod))?;
         Some(self.0.remove(at))
     }
 
-    pub fn put(&mut self, look: Look) {
+    pub fn put(&mut self, look: FilterResults) {
         if self.0.len() == KEPT {
             self.0.remove(0);
         }
