@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use testkit::Cluster;
 use testkit::answers::{self, Answer, Answering};
 
-use crate::{Running, loaded, report};
+use crate::{Running, figure, loaded};
 
 const PORT: u16 = 8097;
 
@@ -24,12 +24,12 @@ pub fn run(cluster: &Cluster) -> Result<()> {
     let webhook = Running::start(&mut command, &cluster.host.path("webhook.log"))?;
     cluster.apply(&configuration(address, &ca).to_string())?;
     std::thread::sleep(std::time::Duration::from_secs(2));
-    report("a webhook adds to a write", tried()? - alone, "ms", 0.3, false);
+    figure("a webhook adds to a write", tried()? - alone, "ms");
     cluster.kubectl(&["delete", "validatingwebhookconfiguration", "bench"])?;
     drop(webhook);
     cluster.apply(POLICY)?;
     std::thread::sleep(std::time::Duration::from_secs(2));
-    report("a policy in CEL adds to a write", (tried()? - alone) * 1e3, "us", 20.0, false);
+    figure("a policy in CEL adds to a write", (tried()? - alone) * 1e3, "us");
     cluster.kubectl(&["delete", "validatingadmissionpolicy,validatingadmissionpolicybinding", "bench"])?;
     Ok(())
 }

@@ -8,7 +8,8 @@ use testkit::host::output;
 use testkit::wait;
 use testkit::workstation::{NOBODY, User, Workstation};
 
-use crate::{Running, report, resident_kb};
+use crate::memory::Memory;
+use crate::{Running, report};
 
 const UPSTREAM: [&str; 3] = ["etcd", "kube-apiserver", "kube-controller-manager"];
 const AT_ONCE: usize = 20;
@@ -104,13 +105,13 @@ fn at_once(user: &User<'_>) -> Result<()> {
             threads.into_iter().try_for_each(|thread| thread.join().ok().context("a thread panicked")?.map(drop))
         })
     })?;
-    let (mut working, mut memory_kb) = (0, 0);
+    let (mut working, mut pss_mb) = (0, 0.0);
     for number in 0..AT_ONCE {
         let kubectl = |arguments| user.run(&format!("kubectl --context oxikube-c{number} {arguments}"));
         working += u32::from(kubectl("run one --image=any").and_then(|_| kubectl("wait --for=condition=Ready pod/one")).is_ok());
-        memory_kb += resident_kb(std::fs::read_to_string(user.clusters().join(format!("c{number}/supervisor.pid")))?.trim().parse()?)?;
+        pss_mb += Memory::of(std::fs::read_to_string(user.clusters().join(format!("c{number}/supervisor.pid")))?.trim().parse()?)?.pss_mb;
     }
     report("simulated clusters at once, each running a pod", working.into(), "", AT_ONCE as f64, true);
-    println!("  created together in {seconds:.2} s; {} MB RSS each", memory_kb / 1024 / AT_ONCE as u64);
+    println!("  created together in {seconds:.2} s; {:.0} MB PSS each", pss_mb / AT_ONCE as f64);
     user.run("cluster delete --all").map(drop)
 }

@@ -10,7 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::{Cluster, wait};
 
-use crate::{Running, cpu_ticks, report, resident_kb};
+use crate::memory::Memory;
+use crate::{Running, cpu_ticks, figure, report};
 
 const NODES: usize = 5000;
 const REPLICAS: usize = 10_000;
@@ -22,7 +23,7 @@ fn start(cluster: &Cluster, nodes: usize) -> Result<Running> {
 }
 
 /// Nodes that take pods.
-fn fleet(cluster: &Cluster, nodes: usize) -> Result<Running> {
+pub fn fleet(cluster: &Cluster, nodes: usize) -> Result<Running> {
     let hollow = start(cluster, nodes)?;
     let started = wait::now();
     wait::closely(Duration::from_secs(180), "all simulated nodes are registered", || {
@@ -36,7 +37,7 @@ fn fleet(cluster: &Cluster, nodes: usize) -> Result<Running> {
         let taints = cluster.jsonpath(&["node", &format!("hollow-{}", nodes - 1)], "{.spec.taints}")?;
         if taints.is_empty() { Ok(()) } else { bail!("it has {taints}") }
     })?;
-    report(&format!("{nodes} simulated nodes registered and open to pods"), started.elapsed().as_secs_f64(), "s", 10.0, false);
+    figure(&format!("{nodes} simulated nodes registered and open to pods"), started.elapsed().as_secs_f64(), "s");
     // The cluster's own node would really run what it gets, and has no such image.
     cluster.kubectl(&["cordon", "node-1"])?;
     Ok(hollow)
@@ -46,7 +47,7 @@ fn deploy(cluster: &Cluster, replicas: usize) -> Result<()> {
     let started = wait::now();
     cluster.kubectl(&["create", "deployment", "many", "--image=any/image", &format!("--replicas={replicas}")])?;
     running(cluster, "many", replicas)?;
-    report(&format!("a Deployment of {replicas} replicas running"), started.elapsed().as_secs_f64(), "s", 5.0, false);
+    figure(&format!("a Deployment of {replicas} replicas running"), started.elapsed().as_secs_f64(), "s");
     Ok(())
 }
 
@@ -59,6 +60,26 @@ pub fn replicas(binary: &Path) -> Result<()> {
         drop(hollow);
         cluster.down().map(drop)
     })
+}
+
+/// How many Events of a large rollout are stored, including Warnings that are raised in the middle of it.
+pub fn events(binary: &Path) -> Result<()> {
+    const UNSCHEDULABLE: usize = 100;
+    let cluster = Cluster::up(binary, "event", 3, &[])?;
+    let hollow = fleet(&cluster, 200)?;
+    cluster.kubectl(&["create", "deployment", "huge", "--image=any/image", "--replicas=0"])?;
+    cluster.kubectl(&["set", "resources", "deployment/huge", "--requests=cpu=10000"])?;
+    cluster.kubectl(&["create", "deployment", "many", "--image=any/image", &format!("--replicas={REPLICAS}")])?;
+    cluster.kubectl(&["scale", "deployment/huge", &format!("--replicas={UNSCHEDULABLE}")])?;
+    running(&cluster, "many", REPLICAS)?;
+    std::thread::sleep(Duration::from_secs(10));
+    for (reason, pods) in [("Scheduled", REPLICAS), ("FailedScheduling", UNSCHEDULABLE)] {
+        let names = cluster.jsonpath(&["events", &format!("--field-selector=reason={reason}")], "{.items[*].involvedObject.name}")?;
+        let found = names.split_whitespace().collect::<HashSet<_>>().len();
+        report(&format!("pods with a {reason} Event"), found as f64, "", pods as f64, true);
+    }
+    drop(hollow);
+    cluster.down().map(drop)
 }
 
 /// `part`: how many times smaller than the whole.
@@ -83,7 +104,7 @@ pub fn run(binary: &Path, part: usize) -> Result<()> {
         let node = cluster.jsonpath(&["pods", "--namespace=proof"], "{.items[*].spec.nodeName}")?;
         if node.is_empty() { bail!("it has no node") } else { Ok(()) }
     })?;
-    report(&format!("restart with {all} pods until a new one is bound"), started.elapsed().as_secs_f64(), "s", 2.0, false);
+    figure(&format!("restart with {all} pods until a new one is bound"), started.elapsed().as_secs_f64(), "s");
     std::thread::sleep(Duration::from_secs(5));
     let changed = revisions(&cluster)?.iter().filter(|revision| !before.contains(*revision)).count();
     report("objects of the workload that the restart wrote", changed as f64, "", 0.0, false);
@@ -100,7 +121,7 @@ pub fn limit(binary: &Path) -> Result<()> {
     for name in (0..SETS).map(|set| format!("set-{set}")) {
         cluster.kubectl(&["create", "deployment", &name, "--image=any/image", &format!("--replicas={NODES}")])?;
         running(&cluster, &name, NODES)?;
-        println!("{name} runs after {:.0} s, in {} MB", started.elapsed().as_secs_f64(), resident_kb(cluster.pid()?)? / 1024);
+        println!("{name} runs after {:.0} s, in {:.0} MB PSS", started.elapsed().as_secs_f64(), Memory::of(cluster.pid()?)?.pss_mb);
     }
     let slowest = |what: &str, rounds: usize, target: f64, commands: &[&str]| -> Result<()> {
         let mut longest = Duration::ZERO;
@@ -174,10 +195,9 @@ fn quiet(cluster: &Cluster, hollow: &Running, size: &str) -> Result<()> {
     let (before, seconds) = (ticks()?, 20);
     std::thread::sleep(Duration::from_secs(seconds));
     let used = ticks()? - before;
-    let memory = pids.iter().map(|pid| resident_kb(*pid)).sum::<Result<u64>>()?;
-    ensure!(memory > 0, "the processes have ended");
-    report(&format!("{size}: memory of everything"), memory as f64 / 1024.0, "MB", 400.0, false);
-    report("the same: processor time with all heartbeats", used as f64 / seconds as f64, "% core", 10.0, false);
+    Memory::of(cluster.pid()?)?.print(&format!("{size}: control plane"));
+    Memory::of(hollow.pid())?.print("the same: simulated nodes");
+    figure("the same: processor time with all heartbeats", used as f64 / seconds as f64, "% core");
     // Not for so long that a node is taken for dead.
     let signal = |signal| kill_process(Pid::from_raw(hollow.pid()).context("a process has a number")?, signal).context("a signal");
     signal(Signal::STOP)?;
@@ -185,6 +205,6 @@ fn quiet(cluster: &Cluster, hollow: &Running, size: &str) -> Result<()> {
     std::thread::sleep(Duration::from_secs(seconds));
     let used = ticks()? - before;
     signal(Signal::CONT)?;
-    report("the same: processor time beside the heartbeats", used as f64 / seconds as f64, "% core", 3.0, false);
+    figure("the same: processor time beside the heartbeats", used as f64 / seconds as f64, "% core");
     Ok(())
 }

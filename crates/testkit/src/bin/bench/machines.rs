@@ -8,7 +8,8 @@ use testkit::host::output;
 use testkit::lan::Lans;
 use testkit::{Cluster, TestHost, wait};
 
-use crate::{report, resident_kb};
+use crate::figure;
+use crate::memory::Memory;
 
 const NAMES: [&str; 5] = ["node-1", "two", "three", "work-1", "work-2"];
 
@@ -28,16 +29,15 @@ pub fn run(binary: &Path) -> Result<()> {
     let joined = joining.elapsed();
     join(last, as_worker, NAMES[4])?;
     first.kubectl(&["wait", "--for=condition=Ready", "nodes", "--all", "--timeout=30s"])?;
-    report("3 control planes and 2 workers", started.elapsed().as_secs_f64(), "s", 15.0, false);
-    report("a worker joins, until it is Ready", joined.as_secs_f64(), "s", 1.0, false);
+    figure("3 control planes and 2 workers", started.elapsed().as_secs_f64(), "s");
+    figure("a worker joins, until it is Ready", joined.as_secs_f64(), "s");
     std::thread::sleep(Duration::from_secs(20));
-    let memory = |machine: &Cluster| Ok::<_, anyhow::Error>(resident_kb(machine.pid()?)? as f64 / 1024.0);
-    report("idle memory of a worker (RSS)", memory(worker)?, "MB", 35.0, false);
-    report("idle memory of a control plane among three (RSS)", memory(second)?, "MB", 75.0, false);
+    Memory::of(worker.pid()?)?.print("idle memory of a worker");
+    Memory::of(second.pid()?)?.print("idle memory of a control plane among three");
     machines.iter().rev().try_for_each(|machine| machine.down().map(drop))
 }
 
-fn join(machine: &Cluster, line: &str, name: &str) -> Result<()> {
+pub fn join(machine: &Cluster, line: &str, name: &str) -> Result<()> {
     let mut command = machine.oxikube("join");
     command.args(line.split(' ').skip(2)).args(machine.place()).args(["--node-name", name]);
     output(&mut command).map(drop).with_context(|| format!("the end of the node's log:\n{}", machine.log_tail(60)))

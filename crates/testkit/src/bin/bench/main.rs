@@ -2,11 +2,14 @@
 //! `bench --binary target/release/oxikube [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | why | limit | etcd [PHASE]]`.
 
 mod checks;
+mod churn;
 mod disposable;
 mod etcd;
 mod hollow;
+mod kubelet;
 mod load;
 mod machines;
+mod memory;
 mod network;
 mod objects;
 mod server;
@@ -19,6 +22,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 use testkit::{Cluster, wait};
+
+use crate::memory::Memory;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -61,7 +66,12 @@ impl Drop for Running {
     }
 }
 
-/// One line of the report.
+/// An absolute figure. It depends on the host, so it has no target.
+fn figure(what: &str, value: f64, unit: &str) {
+    println!("{what:<52} {value:>10.2} {unit}{}", disturbance());
+}
+
+/// A ratio or a count, with its target.
 fn report(what: &str, value: f64, unit: &str, target: f64, larger_is_better: bool) {
     let good = if larger_is_better { value >= target } else { value <= target };
     let sign = if larger_is_better { ">=" } else { "<=" };
@@ -96,6 +106,7 @@ fn run(arguments: &[String]) -> Result<()> {
             server::run(&binary)?;
             server::binding(&binary)?;
             machines::run(&binary)?;
+            kubelet::run(&binary)?;
             disposable::run(&binary)?;
             services::run(&binary)?;
             hollow::run(&binary, 1)
@@ -109,6 +120,9 @@ fn run(arguments: &[String]) -> Result<()> {
         [part] if part == "services" => services::run(&binary),
         [part] if part == "hollow" => hollow::run(&binary, 1),
         [part] if part == "replicas" => hollow::replicas(&binary),
+        [part] if part == "kubelet" => kubelet::run(&binary),
+        [part] if part == "events" => hollow::events(&binary),
+        [part, minutes] if part == "churn" => churn::run(&binary, minutes.parse().context("churn takes a number of minutes")?),
         [part] if part == "why" => hollow::why(&binary),
         [part] if part == "limit" => hollow::limit(&binary),
         [part, times] if part == "hollow" => {
@@ -137,7 +151,7 @@ const STEPS: [Step; 6] = [
 /// `only`: one of the steps; empty: all.
 fn cluster(binary: &Path, only: &str) -> Result<()> {
     let size = std::fs::metadata(binary)?.len() as f64 / 1e6;
-    report("release binary", size, "MB", 45.0, false);
+    figure("release binary", size, "MB");
     let started = wait::now();
     let cluster = Cluster::up(binary, "bench", 1, &["--ingress"])?;
     let ready = started.elapsed();
@@ -148,15 +162,15 @@ fn cluster(binary: &Path, only: &str) -> Result<()> {
 
 /// From what `oxikube up` saw: "API server...... ok (0.3 s)".
 fn start_times(cluster: &Cluster, whole: Duration) -> Result<()> {
-    report("start to node Ready with DNS answering (whole up)", whole.as_secs_f64(), "s", 3.0, false);
+    figure("start to node Ready with DNS answering (whole up)", whole.as_secs_f64(), "s");
     cluster.down_keeping_data()?;
     let started = wait::now();
     let text = cluster.start(&["--ingress"])?;
     let again = started.elapsed();
     let line = text.lines().find(|line| line.starts_with("API server")).context("up names the API server")?;
     let seconds = line.rsplit_once('(').and_then(|(_, rest)| rest.split(' ').next()).and_then(|number| number.parse().ok());
-    report("start to /readyz", seconds.context("up prints seconds")?, "s", 0.5, false);
-    report("second start to node Ready with DNS answering", again.as_secs_f64(), "s", 3.0, false);
+    figure("start to /readyz", seconds.context("up prints seconds")?, "s");
+    figure("second start to node Ready with DNS answering", again.as_secs_f64(), "s");
     Ok(())
 }
 
@@ -171,11 +185,11 @@ fn pods(cluster: &Cluster) -> Result<()> {
         best = best.min(started.elapsed().as_secs_f64());
         cluster.kubectl(&["delete", "pod", "one", "--wait=true"])?;
     }
-    report("one pod from create to Running (kubectl included)", best, "s", 0.8, false);
+    figure("one pod from create to Running (kubectl included)", best, "s");
     let started = wait::now();
     cluster.kubectl(&["create", "deployment", "many", "--image=oxikube.io/busybox:1", "--replicas=20", "--", "sleep", "infinity"])?;
     cluster.kubectl(&["rollout", "status", "deployment/many", "--timeout=120s"])?;
-    report("20 pods of a Deployment", started.elapsed().as_secs_f64(), "s", 5.0, false);
+    figure("20 pods of a Deployment", started.elapsed().as_secs_f64(), "s");
     cluster.kubectl(&["delete", "deployment", "many"])?;
     wait::until(Duration::from_secs(90), "the pods go", || {
         let left = cluster.kubectl(&["get", "pods", "-o", "name"])?;
@@ -191,8 +205,8 @@ fn idle(cluster: &Cluster) -> Result<()> {
     std::thread::sleep(Duration::from_secs(seconds));
     let used = cpu_ticks(pid)? - before;
     // The kernel counts in hundredths of a second (USER_HZ).
-    report("idle CPU", used as f64 / seconds as f64, "% core", 2.0, false);
-    report("idle memory, all but containerd (RSS)", resident_kb(pid)? as f64 / 1024.0, "MB", 80.0, false);
+    figure("idle CPU", used as f64 / seconds as f64, "% core");
+    Memory::of(pid)?.print("idle memory, all but containerd");
     Ok(())
 }
 
@@ -202,12 +216,6 @@ fn cpu_ticks(pid: i32) -> Result<u64> {
     Ok(fields[11].parse::<u64>()? + fields[12].parse::<u64>()?)
 }
 
-fn resident_kb(pid: i32) -> Result<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("a VmRSS line")?;
-    Ok(line.trim().trim_end_matches("kB").trim().parse()?)
-}
-
 fn one_pod(cluster: &Cluster) -> Result<()> {
     cluster.apply(POD)?;
     cluster.wait_ready("one", 60).map(drop)
@@ -215,13 +223,13 @@ fn one_pod(cluster: &Cluster) -> Result<()> {
 
 /// After `one_pod`.
 fn requests(cluster: &Cluster) -> Result<()> {
-    report("create configmaps, 32 clients", loaded(cluster, "create", 32)?.0, "/s", 5000.0, true);
-    report("GET one pod, 16 clients", loaded(cluster, "get", 16)?.0, "/s", 40_000.0, true);
-    report("create 5,000 pods, 32 clients", loaded(cluster, "pods", 32)?.0, "/s", 8000.0, true);
-    report("PATCH pods, 32 clients", loaded(cluster, "patch", 32)?.0, "/s", 8000.0, true);
-    report("LIST 5,000 pods, 2 clients, median", loaded(cluster, "list", 2)?.1, "ms", 20.0, false);
-    report("events to 100 watchers", loaded(cluster, "watch", 100)?.0, "/s", 300_000.0, true);
-    report("2,000 writes a second, 99 of 100 seen within", loaded(cluster, "delay", 8)?.1, "ms", 50.0, false);
+    figure("create configmaps, 32 clients", loaded(cluster, "create", 32)?.0, "/s");
+    figure("GET one pod, 16 clients", loaded(cluster, "get", 16)?.0, "/s");
+    figure("create 5,000 pods, 32 clients", loaded(cluster, "pods", 32)?.0, "/s");
+    figure("PATCH pods, 32 clients", loaded(cluster, "patch", 32)?.0, "/s");
+    figure("LIST 5,000 pods, 2 clients, median", loaded(cluster, "list", 2)?.1, "ms");
+    figure("events to 100 watchers", loaded(cluster, "watch", 100)?.0, "/s");
+    figure("2,000 writes a second, 99 of 100 seen within", loaded(cluster, "delay", 8)?.1, "ms");
     cluster.kubectl(&["create", "clusterrolebinding", "lister", "--clusterrole=view", "--user=lister"])?;
     report("a client that lists all pods in a loop costs writers", loaded(cluster, "beside", 32)?.0, "%", 20.0, false);
     Ok(())

@@ -1,4 +1,4 @@
-//! Cluster DNS, and the entrance for web traffic beside nginx: the same clients, the same server behind both, one after the other.
+//! Cluster DNS, and the ingress controller for web traffic beside nginx: the same clients, the same server behind both, one after the other.
 
 use std::io::{BufRead, BufReader, IoSlice, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -11,7 +11,7 @@ use rustix::time::ClockId;
 use testkit::{Cluster, wait};
 
 use crate::load::{DURATION, exchange};
-use crate::report;
+use crate::{figure, report};
 
 const SERVER: u16 = 8099;
 const NGINX: u16 = 8098;
@@ -41,7 +41,7 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
 "#;
 
-/// Keeps connections, as the entrance does.
+/// Keeps connections, as the ingress controller does.
 const NGINX_CONFIGURATION: &str = "worker_processes auto; daemon off; pid DIR/nginx.pid; error_log DIR/error.log;\n\
     events { worker_connections 1024; }\n\
     http { access_log off; keepalive_requests 100000000; upstream web { server ADDRESS:8099; keepalive 64; keepalive_requests 100000000; }\n\
@@ -50,9 +50,9 @@ const NGINX_CONFIGURATION: &str = "worker_processes auto; daemon off; pid DIR/ng
 pub fn run(cluster: &Cluster) -> Result<()> {
     let address = cluster.host.address().to_owned();
     let asked = |port: u16, clients| measured(cluster, &["dns", &format!("{address}:{port}"), clients]);
-    report("DNS, 99 of 100 answers", asked(10053, "0")?.1, "ms", 1.0, false);
+    figure("DNS, 99 of 100 answers", asked(10053, "0")?.1, "ms");
     let (rate, _) = asked(10053, CLIENTS)?;
-    report("DNS answers for each two processors, 32 clients", rate, "/s", 150_000.0, true);
+    figure("DNS answers for each two processors, 32 clients", rate, "/s");
     match coredns(cluster, &address)? {
         Some(_coredns) => {
             let (theirs, _) = wait::until(Duration::from_secs(10), "CoreDNS answers", || asked(COREDNS, CLIENTS))?;
@@ -65,11 +65,13 @@ pub fn run(cluster: &Cluster) -> Result<()> {
     let through = |port: u16| measured(cluster, &["http", &format!("{address}:{port}"), CLIENTS]).map(|(rate, _)| rate);
     let ours = wait::until(Duration::from_secs(20), "the Ingress answers", || through(80))?;
     let Some(_nginx) = nginx(cluster, &address)? else {
-        println!("SKIPPED: web traffic beside nginx, which is not installed (Debian's package nginx); the entrance answers {ours:.0}/s");
+        println!(
+            "SKIPPED: web traffic beside nginx, which is not installed (Debian's package nginx); the ingress controller answers {ours:.0}/s"
+        );
         return Ok(());
     };
     let nginx = wait::until(Duration::from_secs(20), "nginx answers", || through(NGINX))?;
-    report("web requests through the entrance, nginx = 100", through(80)? / nginx * 100.0, "%", 60.0, true);
+    report("web requests through the ingress controller, nginx = 100", through(80)? / nginx * 100.0, "%", 60.0, true);
     Ok(())
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::Result;
 use testkit::{Cluster, wait};
 
-use crate::{Running, checks, loaded, report, requests, resident_kb};
+use crate::memory::Memory;
+use crate::{Running, checks, figure, loaded, requests};
 
 pub fn run(binary: &Path) -> Result<()> {
     // `up` makes certificates, roles and accounts, and a pod that has really run.
@@ -22,7 +23,7 @@ pub fn run(binary: &Path) -> Result<()> {
     println!("the API server alone, with 5,000 nodes and 30,000 running pods:");
     loaded(&cluster, "nodes", 8)?;
     loaded(&cluster, "running", 30)?;
-    report("memory with its store (RSS)", resident_kb(server.pid())? as f64 / 1024.0, "MB", 400.0, false);
+    Memory::of(server.pid())?.print("memory with its store");
     checks::run(&cluster)?;
     requests(&cluster)?;
     drop(server);
@@ -63,6 +64,6 @@ pub fn binding(binary: &Path) -> Result<()> {
         let taints = cluster.jsonpath(&["node", "node-7-625"], "{.spec.taints}")?;
         if taints.is_empty() { Ok(()) } else { anyhow::bail!("it has {taints}") }
     })?;
-    report("5,000 pods created and bound on 5,000 nodes", loaded(&cluster, "bound", 40)?.0, "/s", 2500.0, true);
+    figure("5,000 pods created and bound on 5,000 nodes", loaded(&cluster, "bound", 40)?.0, "/s");
     cluster.down().map(drop)
 }

@@ -13,7 +13,8 @@ use testkit::lan::Lans;
 use testkit::{Cluster, TestHost, wait};
 
 use crate::load::{Server, exchange, services};
-use crate::{loaded, report, resident_kb};
+use crate::memory::Memory;
+use crate::{figure, loaded, report};
 
 const SERVER: u16 = 8099;
 const ROUNDS: usize = 15;
@@ -73,10 +74,10 @@ pub fn run(binary: &Path) -> Result<()> {
     drop(running);
     loaded(&cluster, "services", 16)?;
     let (running, seconds) = proxy(&cluster, &machine)?;
-    report("kube-proxy with 30,000 Services: start to rules", seconds, "s", 3.0, false);
+    figure("kube-proxy with 30,000 Services: start to rules", seconds, "s");
     report("the same: first packets, with ten Services = 100", connect()? / among_few * 100.0, "%", 110.0, false);
-    report("the same: a change until it is in the kernel", ask("change", &cluster.kubeconfig().display().to_string())?, "ms", 10.0, false);
-    report("the same: memory", resident_kb(running.0.id().cast_signed())? as f64 / 1024.0, "MB", 150.0, false);
+    figure("the same: a change until it is in the kernel", ask("change", &cluster.kubeconfig().display().to_string())?, "ms");
+    Memory::of(running.0.id().cast_signed())?.print("the same: memory");
     drop(running);
     cluster.down().map(drop)
 }
@@ -158,7 +159,7 @@ pub fn policy(cluster: &Cluster) -> Result<()> {
         times.push(before.elapsed());
         ensure!(exchange(&mut connection, &server.request("DELETE", &format!("{path}/deny"), ""))? == 200, "the policy stays");
     }
-    report("a NetworkPolicy until it cuts a connection", median(times)?, "ms", 50.0, false);
+    figure("a NetworkPolicy until it cuts a connection", median(times)?, "ms");
     cluster.kubectl(&["delete", "pod", "echo"]).map(drop)
 }
 

@@ -113,9 +113,7 @@ impl Server {
     }
 
     pub fn memory_mb(&self) -> Result<f64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("a VmRSS line")?;
-        Ok(line.split_whitespace().next().context("a number")?.parse::<f64>()? / 1024.0)
+        Ok(crate::memory::Memory::of(self.process.id().cast_signed())?.pss_mb)
     }
 }
 
