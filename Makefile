@@ -13,7 +13,6 @@ ARM64 := aarch64-unknown-linux-gnu
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo)
 UP_FLAGS ?=
 E2E_FLAGS ?=
-TEST_FLAGS ?=
 CLIPPY_FLAGS ?=
 RUNTIME_SUITES ?= trixie sid
 export PATH := $(PATH):/usr/sbin:/sbin
@@ -85,8 +84,12 @@ arm64-test:
 	scripts/arm64-test "$(BINARY)"
 
 test: build
+	@scripts/test-summary $(MAKE) --no-print-directory test-stages
+
+.PHONY: test-stages
+test-stages:
 	@scripts/deps run test
-	@cargo xtask test $(TEST_FLAGS)
+	cargo run --package xtask -- test
 	scripts/dashboard unit
 	$(MAKE) e2e runtimes
 
@@ -139,13 +142,13 @@ dashboard:
 
 lint:
 	@scripts/deps build lint
-	@if command -v shellcheck >/dev/null; then shellcheck --severity=warning scripts/* install.sh packaging/*.sh; else echo "shellcheck is not installed: scripts not checked"; fi
+	@if command -v shellcheck >/dev/null; then shellcheck --severity=warning scripts/* install.sh packaging/*.sh; else echo "SKIPPED: shell lint: shellcheck is not installed"; fi
 	scripts/dashboard lint
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --quiet $(CLIPPY_FLAGS) -- -D warnings
 	cargo xtask facts --check
 	cargo xtask tidy
-	@if command -v cargo-deny >/dev/null; then cargo deny --log-level error check licenses bans sources; else echo "cargo-deny is not installed: licences not checked"; fi
+	scripts/deny
 
 # OXIKUBE_SPEC: a folder with upstream's resources.tsv, openapi-v2.json and objects/ (v1.36).
 spec:

@@ -331,9 +331,7 @@ mod tests {
 
     #[test]
     fn mounts_behind_a_link_are_unmounted() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root: it mounts a file system");
         let folder = tempfile::tempdir().unwrap();
         let (link, point) = (folder.path().join("link"), folder.path().join("real/volume"));
         std::fs::create_dir_all(&point).unwrap();

@@ -226,8 +226,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("kubelet.service");
         std::fs::write(&file, unit().unwrap()).unwrap();
-        // Where there is no systemd there is nobody to ask.
-        let Ok(checked) = Command::new("systemd-analyze").arg("verify").arg(&file).output() else { return };
+        let Ok(checked) = Command::new("systemd-analyze").arg("verify").arg(&file).output() else {
+            return println!("SKIPPED: unit file verification: systemd-analyze is not installed");
+        };
         assert!(checked.status.success() && checked.stderr.is_empty(), "{}", String::from_utf8_lossy(&checked.stderr));
     }
 

@@ -91,9 +91,7 @@ mod tests {
 
     #[test]
     fn disks_of_the_machine_stay_mounted() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root: it mounts a file system");
         let folder = tempfile::tempdir().unwrap();
         let layout = Layout { data: folder.path().join("data"), run: folder.path().join("run"), config: PathBuf::new() };
         let points = ["data/volumes", "data/containerd", "data/photos", "data/kubelet/pods/a", "run/containerd/b"]

@@ -20,8 +20,7 @@ fn main() -> Result<()> {
         ["facts"] => facts::run(root, false),
         ["facts", "--check"] => facts::run(root, true),
         ["tidy"] => tidy::run(),
-        ["test"] => test::run(false),
-        ["test", "--retry"] => test::run(true),
-        _ => bail!("usage: cargo xtask facts [--check] | tidy | test [--retry]"),
+        ["test"] => test::run(),
+        _ => bail!("usage: cargo xtask facts [--check] | tidy | test"),
     }
 }

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use cargo_metadata::{Message, TargetKind};
 use parking_lot::Mutex;
 
 /// A program that hangs fails with status 124, and has said by then which test it was. The longest take two minutes.
 const LONGEST: &str = "10m";
+const SEED: &str = "PROPTEST_RNG_SEED";
 
 struct Program {
     /// The crate and what is tested of it, as `cargo test` takes them.
@@ -18,18 +19,20 @@ struct Program {
     integration: bool,
 }
 
-/// With `retry`, programs that fail run once more, alone: a loaded machine may make one wait run out. What failed is told all the same.
-pub fn run(retry: bool) -> Result<()> {
+pub fn run() -> Result<()> {
     let mut programs = build()?;
     // The longest are among the integration tests; begun first, none of them is left alone at the end.
     programs.sort_by_key(|program| !program.integration);
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    let (waiting, failed) = (Mutex::new(programs.into_iter()), Mutex::new(Vec::new()));
+    let total = programs.len();
+    ensure!(total > 0, "cargo built no tests");
+    let (waiting, failed) = (Mutex::new(programs.into_iter().zip(1..)), Mutex::new(Vec::new()));
     let next = || waiting.lock().next();
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while let Some(program) = next() {
+                while let Some((program, number)) = next() {
+                    println!("[{number}/{total}] running {}", program.name);
                     if !passes(&program) {
                         failed.lock().push(program);
                     }
@@ -37,23 +40,17 @@ pub fn run(retry: bool) -> Result<()> {
             });
         }
     });
-    let mut failed = failed.into_inner();
-    if retry {
-        failed.retain(|program| {
-            println!("failed once, trying again: {}", program.name);
-            !passes(program)
-        });
-    }
+    let failed = failed.into_inner();
     if failed.is_empty() {
         return Ok(());
     }
-    let names: Vec<String> = failed.iter().map(|program| format!("cargo test {}", program.name)).collect();
+    let names: Vec<String> = failed.iter().map(|program| format!("PROPTEST_RNG_SEED=1 cargo test {}", program.name)).collect();
     bail!("tests failed; to run them again:\n{}", names.join("\n"))
 }
 
 fn build() -> Result<Vec<Program>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let arguments = ["test", "--workspace", "--quiet", "--no-run", "--message-format", "json-render-diagnostics"];
+    let arguments = ["test", "--workspace", "--no-run", "--message-format", "json-render-diagnostics"];
     let mut command = Command::new(cargo);
     // What `cargo run` says of this program would be news to ring's build script: all that needs ring would be built again, now and by the next plain `cargo build`.
     let of_this =
@@ -85,7 +82,9 @@ fn build() -> Result<Vec<Program>> {
 /// Runs it and prints its last line, or all that it said where a test failed.
 fn passes(program: &Program) -> bool {
     let mut command = Command::new("timeout");
-    command.args(["--foreground", LONGEST]).arg(&program.file).arg("--quiet");
+    command.args(["--foreground", LONGEST]).arg(&program.file).arg("--show-output");
+    // A failure must repeat. Set the variable to explore other cases.
+    command.env(SEED, std::env::var_os(SEED).unwrap_or_else(|| "1".into()));
     let result = command.current_dir(&program.folder).stdin(Stdio::null()).output();
     let output = match result {
         Ok(output) => output,
@@ -95,11 +94,36 @@ fn passes(program: &Program) -> bool {
         }
     };
     let text = String::from_utf8_lossy(&output.stdout);
-    if output.status.success() {
-        let result = text.lines().rfind(|line| line.starts_with("test result:")).unwrap_or("it says nothing of tests");
-        println!("{}: {result}", program.name);
-    } else {
-        println!("{} failed ({}):\n{text}{}", program.name, output.status, String::from_utf8_lossy(&output.stderr));
+    for skip in skipped(&text) {
+        println!("SKIPPED: {} {skip}", program.name);
     }
-    output.status.success()
+    // A test that calls exit(0) ends its binary successfully, but without this line.
+    let result = text.lines().rfind(|line| line.starts_with("test result: ok")).filter(|_| output.status.success());
+    match result {
+        Some(result) => println!("{}: {result}", program.name),
+        None => {
+            let failures = text.find("\nfailures:").map_or(&*text, |start| &text[start..]);
+            println!("{} failed ({}):\n{failures}{}", program.name, output.status, String::from_utf8_lossy(&output.stderr));
+        }
+    }
+    result.is_some()
+}
+
+/// Ignored tests, and tests that printed `SKIPPED: reason`.
+fn skipped(output: &str) -> Vec<String> {
+    let describe = |line: &str| match line.strip_prefix("SKIPPED: ") {
+        Some(reason) => Some(reason.to_owned()),
+        None => line.strip_prefix("test ")?.split_once(" ... ignored").map(|(name, reason)| format!("{name}{reason}")),
+    };
+    output.lines().filter_map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn skips_are_named() {
+        let output =
+            "test a ... ok\ntest b ... ignored, needs a GPU\ntest c ... ignored\nSKIPPED: d: no systemd\ntest result: ok. 2 ignored";
+        assert_eq!(super::skipped(output), ["b, needs a GPU", "c", "d: no systemd"]);
+    }
 }

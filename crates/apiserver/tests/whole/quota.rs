@@ -173,22 +173,6 @@ async fn what_was_not_stored_is_given_back() {
     assert_eq!(servers.used("small").await, 1);
 }
 
-/// `cargo test --release -p apiserver --test whole quota -- --ignored --nocapture`
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement"]
-async fn how_much_a_quota_costs() {
-    for quotas in [0, 1, 2, 0, 1, 2] {
-        let servers = servers(1).await;
-        for name in 0..quotas {
-            servers.limit(&format!("q{name}"), 100_000).await;
-        }
-        let started = base::clock::monotonic();
-        let (made, refused) = servers.create(2000).await;
-        let per_second = 2000.0 / started.elapsed().as_secs_f64();
-        println!("{quotas} quotas: {made} made, {} refused, {per_second:.0}/s", refused.len());
-    }
-}
-
 #[tokio::test]
 async fn claims_are_charged_to_the_quota_of_their_attributes_class() {
     let servers = servers(1).await;

@@ -117,7 +117,9 @@ mod tests {
         let (directory, layout) = (tempfile::tempdir().unwrap(), layout("/srv/my data"));
         let file = directory.path().join(format!("{}.service", stem(&layout)));
         std::fs::write(&file, text(&std::env::current_exe().unwrap(), &["up", "--again"], &layout)).unwrap();
-        let Ok(checked) = std::process::Command::new("systemd-analyze").arg("verify").arg(&file).output() else { return };
+        let Ok(checked) = std::process::Command::new("systemd-analyze").arg("verify").arg(&file).output() else {
+            return println!("SKIPPED: unit file verification: systemd-analyze is not installed");
+        };
         assert!(checked.status.success() && checked.stderr.is_empty(), "{}", String::from_utf8_lossy(&checked.stderr));
     }
 }

@@ -27,7 +27,7 @@ impl Server {
         let search = std::env::var_os("PATH").unwrap_or_default();
         let Some(weed) = std::env::split_paths(&search).chain([INSTALLED.into()]).find_map(|dir| dir.join("weed").canonicalize().ok())
         else {
-            println!("backups: S3 is not tested, because SeaweedFS (weed) is not installed");
+            println!("SKIPPED: backups to S3: SeaweedFS (weed) is not installed");
             return Ok(None);
         };
         let (dir, address, now) = (path(on, "s3"), on.host.address(), base::clock::now());

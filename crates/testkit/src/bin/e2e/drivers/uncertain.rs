@@ -70,7 +70,7 @@ fn is_retried(cluster: &Cluster, names: &[&str]) -> Result<()> {
 /// Replaces the volume's mounts with FUSE mounts that have no daemon, on which every access fails with ENOTCONN.
 fn break_mounts(cluster: &Cluster) -> Result<()> {
     if !Path::new("/dev/fuse").exists() {
-        println!("skipping dead FUSE mounts: this host has no /dev/fuse");
+        println!("SKIPPED: dead FUSE mounts: this host has no /dev/fuse");
         return Ok(());
     }
     let script = r#"for point in "$0"/pods/*/volumes/*csi/e2e-folder/mount "$0"/plugins/kubernetes.io/csi/*/*/globalmount; do
