@@ -3,7 +3,7 @@
 /// The wall clock, for what is written into objects (UTC).
 #[allow(clippy::disallowed_methods)]
 pub fn now() -> jiff::Timestamp {
-    jiff::Timestamp::now()
+    crate::simulation::hooks().map_or_else(jiff::Timestamp::now, |hooks| (hooks.now)())
 }
 
 /// The monotonic clock, for durations. Under `tokio::time::pause` it stands still with the test.

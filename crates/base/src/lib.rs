@@ -7,11 +7,13 @@ pub mod backoff;
 pub mod clock;
 pub mod duration;
 pub mod flags;
+pub mod hash;
 pub mod logging;
 pub mod polling;
 pub mod process;
 pub mod runtimes;
 pub mod scrape;
+pub mod simulation;
 pub mod tasks;
 pub mod times;
 

@@ -50,7 +50,7 @@ impl Tasks {
     fn run_critical(&self, name: &'static str, task: Task) {
         let stop = self.stop.clone();
         let (failed, failure) = (self.failed.clone(), self.failure.clone());
-        self.tracker.spawn(async move {
+        self.track(async move {
             tokio::select! {
                 _ = stop.cancelled() => {}
                 result = AssertUnwindSafe(task).catch_unwind() => {
@@ -80,7 +80,7 @@ impl Tasks {
 
     fn run_restarting(&self, name: &'static str, mut make: Box<dyn FnMut() -> Task + Send>) {
         let stop = self.stop.clone();
-        self.tracker.spawn(async move {
+        self.track(async move {
             let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30)).with_jitter(0.2);
             loop {
                 let started = crate::clock::monotonic();
@@ -113,7 +113,7 @@ impl Tasks {
 
     fn run(&self, name: &'static str, task: Task) {
         let stop = self.stop.clone();
-        self.tracker.spawn(async move {
+        self.track(async move {
             tokio::select! {
                 _ = stop.cancelled() => {}
                 result = AssertUnwindSafe(task).catch_unwind() => {
@@ -123,6 +123,13 @@ impl Tasks {
                 }
             }
         });
+    }
+
+    fn track(&self, task: impl Future<Output = ()> + Send + 'static) {
+        match crate::simulation::hooks() {
+            Some(hooks) => self.tracker.spawn((hooks.wrap_task)(Box::pin(task))),
+            None => self.tracker.spawn(task),
+        };
     }
 
     /// Ends every task of the group at its next await.
