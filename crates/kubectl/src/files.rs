@@ -1,6 +1,7 @@
 //! Objects from files, folders, addresses, kustomizations and standard input: YAML or JSON, several to a file, lists taken apart.
 
 use std::io::{ErrorKind, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
@@ -9,7 +10,7 @@ use serde_json::Value;
 use crate::failure::together;
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
-use crate::parse::{self, Yaml};
+use crate::parse;
 use crate::{kustomize, web};
 
 pub const FILENAME: Flag = Flag::list("filename", "File, directory or address with the objects; - is standard input").short('f');
@@ -40,8 +41,6 @@ pub enum Strictness {
     /// `--validate`: upstream has words of its own for them.
     Validated,
     Plain,
-    /// As kustomize reads: in newer YAML, and with more in the metadata than belongs there.
-    Kustomized,
 }
 
 /// Whether the command line names files at all.
@@ -73,8 +72,8 @@ pub async fn read_all(given: &Given, strictness: Strictness) -> Result<Documents
         if !names.is_empty() {
             return Err(anyhow!("only one of -f or -k can be specified"));
         }
-        let objects = kustomize::build(folder, &kustomize::Options::default()).await?;
-        found.documents.extend(objects.into_iter().map(|object| Document { object, source: folder.clone() }));
+        let resources = kustomize::build(folder, kustomize::Options::default()).await?;
+        found.documents.extend(resources.into_iter().map(|resource| Document { object: resource.object, source: folder.clone() }));
         return Ok(found);
     }
     for name in names {
@@ -96,6 +95,15 @@ pub async fn read_all(given: &Given, strictness: Strictness) -> Result<Documents
         }
     }
     Ok(found)
+}
+
+/// A temporary directory that only this user can read.
+pub fn private_directory(prefix: &str) -> Result<tempfile::TempDir> {
+    tempfile::Builder::new()
+        .prefix(prefix)
+        .permissions(PermissionsExt::from_mode(0o700))
+        .tempdir()
+        .context("creating a temporary directory")
 }
 
 /// An error of the system as Go words it.
@@ -177,8 +185,7 @@ fn walk(folder: &Path, recursive: bool, found: &mut Vec<PathBuf>) -> Result<()> 
 impl Documents {
     /// Adds the objects of a text. What follows a document that cannot be read is not looked at, as it may be part of it.
     pub fn add(&mut self, text: &[u8], source: &str, strictness: Strictness) {
-        let yaml = if strictness == Strictness::Kustomized { Yaml::New } else { Yaml::Old };
-        for value in parse::values(text, yaml) {
+        for value in parse::values(text) {
             let value = match value {
                 Ok(value) => value,
                 Err(error) => return self.errors.push(anyhow!("error parsing {source}: {error}")),
@@ -209,13 +216,7 @@ impl Documents {
         if is_missing("kind") {
             return Err(anyhow!("unable to decode {source:?}: Object 'Kind' is missing in '{}'", crate::sanitize::redact(&value)));
         }
-        if strictness != Strictness::Kustomized {
-            check_metadata(&value["metadata"]).map_err(|error| anyhow!("unable to decode {source:?}: json: cannot unmarshal {error}"))?;
-        }
-        // Names and labels are written into it later.
-        if !(value["metadata"].is_null() || value["metadata"].is_object()) {
-            return Err(anyhow!("unable to decode {source:?}: metadata is not an object"));
-        }
+        check_metadata(&value["metadata"]).map_err(|error| anyhow!("unable to decode {source:?}: json: cannot unmarshal {error}"))?;
         let has_items = value.get("items").is_some_and(|items| items.is_array() || items.is_null());
         let Some(kind) = value.text("kind").strip_suffix("List").filter(|_| has_items) else {
             self.documents.push(Document { object: value, source: source.to_owned() });
@@ -285,7 +286,7 @@ mod tests {
             ("{annotations: [a]}", "array into Go struct field ObjectMeta.metadata.annotations of type map[string]string"),
             ("x", "string into Go struct field metadataOnlyObject.metadata of type v1.ObjectMeta"),
         ] {
-            let metadata = parse::values(text.as_bytes(), Yaml::Old).remove(0).unwrap();
+            let metadata = parse::values(text.as_bytes()).remove(0).unwrap();
             assert_eq!(check_metadata(&metadata).err().unwrap_or_default(), words, "{text}");
         }
     }

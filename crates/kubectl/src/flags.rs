@@ -270,7 +270,7 @@ fn is_possible(time: &Duration) -> bool {
 }
 
 /// Go's durations, and bare seconds. Negative ones, which some flags take for "no limit", read as zero.
-fn duration(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.parse::<i64>() {
         return Some(Duration::from_secs(seconds.max(0).unsigned_abs())).filter(is_possible);
     }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::flags::Given;
 use crate::output::{open_error, yaml};
-use crate::parse::{self, Yaml};
+use crate::parse;
 
 /// The lists of a kubeconfig, and the field that holds what an entry of it says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -219,7 +219,7 @@ impl File {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed(open_error(&path.display().to_string(), &error))),
         };
-        let mut content = parse::one(text.as_deref().unwrap_or_default(), Yaml::Old).map_err(failed)?;
+        let mut content = parse::one(text.as_deref().unwrap_or_default()).map_err(failed)?;
         types::check(&content).map_err(failed)?;
         if content.is_null() {
             content = json!({});

@@ -1,45 +1,12 @@
 //! The values of texts in YAML and JSON, as upstream's clients read them, and their words for what cannot be read.
 
-use serde_json::{Number, Value};
+use serde_json::Value;
+use yaml::{Dialect, Document};
 
 /// What editors of Windows put before a text.
 pub const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// What plain words like `yes` and `off` mean.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Yaml {
-    /// True and false.
-    Old,
-    /// Themselves: kustomize reads so.
-    New,
-}
-
-/// What this program's parser says, what Go's says, and how many lines further down it does.
-const COMPLAINTS: &[(&str, &str, i64)] = &[
-    ("expected ',' or ']'", "did not find expected ',' or ']'", -1),
-    ("expected ',' or '}'", "did not find expected ',' or '}'", -1),
-    ("unclosed bracket '['", "did not find expected ',' or ']'", 0),
-    ("unclosed bracket '{'", "did not find expected ',' or '}'", 0),
-    ("mismatched bracket '['", "did not find expected ',' or ']'", -1),
-    ("mismatched bracket '{'", "did not find expected ',' or '}'", -1),
-    ("did not find expected key", "did not find expected key", -1),
-    ("invalid trailing content", "did not find expected key", -1),
-    ("simple key expected ':'", "could not find expected ':'", 1),
-    ("in multiline quoted scalar", "found unexpected end of stream", 0),
-    ("tabs disallowed", "found character that cannot start any token", 0),
-    ("unexpected character", "found character that cannot start any token", 0),
-    ("unknown escape character", "found unknown escape character", 0),
-    ("misplaced bracket", "did not find expected node content", -1),
-    ("only valid inside a block", "did not find expected node content", -1),
-];
-
-fn complaint(words: &str, line: u64) -> String {
-    let known = COMPLAINTS.iter().find(|(own, ..)| words.contains(own));
-    let (words, lines) = known.map_or((words, 0), |(_, words, lines)| (words, *lines));
-    format!("line {}: {words}", line.saturating_add_signed(lines))
-}
-
-const CONVERTING: &str = "error converting YAML to JSON: ";
+const TRUNCATED: &str = "unexpected EOF";
 
 /// What Windows PowerShell writes to files, which begins with a mark.
 fn from_utf16(text: &[u8]) -> Option<String> {
@@ -51,33 +18,42 @@ fn from_utf16(text: &[u8]) -> Option<String> {
     String::from_utf16(&rest.as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect::<Vec<_>>()).ok()
 }
 
-/// The documents of a text that is YAML or JSON, without the empty ones.
-pub fn values(text: &[u8], yaml: Yaml) -> Vec<Result<Value, String>> {
+/// The objects of a manifest. Upstream reads one line by line, so its last line always ends with a newline.
+pub fn values(text: &[u8]) -> Vec<Result<Value, String>> {
+    let mut text = from_utf16(text).map_or_else(|| text.to_vec(), String::into_bytes);
+    if !text.ends_with(b"\n") && !text.trim_ascii_start().starts_with(b"{") {
+        text.push(b'\n');
+    }
+    let describe = |error: String| if error == TRUNCATED { error } else { format!("error converting YAML to JSON: {error}") };
+    documents(&text, Dialect::Object).into_iter().map(|document| document.map(|document| document.value).map_err(describe)).collect()
+}
+
+/// The first value, or null if there is none.
+pub fn one(text: &[u8]) -> Result<Value, String> {
+    Ok(documents(text, Dialect::Object).into_iter().next().transpose()?.unwrap_or_default().value)
+}
+
+/// The non-empty documents of YAML or JSON input.
+pub(crate) fn documents(text: &[u8], dialect: Dialect) -> Vec<Result<Document, String>> {
     let wide = from_utf16(text);
     let text = wide.as_ref().map_or(text.strip_prefix(BOM).unwrap_or(text), String::as_bytes);
     if text.trim_ascii_start().starts_with(b"{") {
-        // JSON is read faster as such, and as Go does it, which puts a mark where bytes are not UTF-8. What only looks like JSON is YAML.
+        // Go's JSON decoder replaces invalid UTF-8. Input that only looks like JSON is YAML.
         let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&String::from_utf8_lossy(text)).into_iter().collect();
         match values {
-            Ok(values) => return values.into_iter().map(Ok).collect(),
-            Err(error) if error.is_eof() => return vec![Err("unexpected EOF".to_owned())],
+            Ok(values) => return values.into_iter().map(|value| Ok(Document { value, ..Document::default() })).collect(),
+            Err(error) if error.is_eof() => return vec![Err(TRUNCATED.to_owned())],
             Err(_) => {}
         }
     }
     let mut found = Vec::new();
-    for document in documents(text) {
-        match utf8(document).and_then(|document| read(document, yaml)) {
-            Ok(values) => found.extend(values.into_iter().filter(|value| !value.is_null()).map(Ok)),
-            Err(error) => found.push(Err(format!("{CONVERTING}{error}"))),
+    for part in split(text) {
+        match utf8(part).and_then(|part| yaml::documents(part, dialect).map_err(|error| error.to_string())) {
+            Ok(documents) => found.extend(documents.into_iter().filter(|document| !document.value.is_null()).map(Ok)),
+            Err(error) => found.push(Err(error)),
         }
     }
     found
-}
-
-/// The first value of a text, null where there is none. What is wrong with it is told without the words for documents of several.
-pub fn one(text: &[u8], yaml: Yaml) -> Result<Value, String> {
-    let first = values(text, yaml).into_iter().next().unwrap_or(Ok(Value::Null));
-    first.map_err(|error| error.trim_start_matches(CONVERTING).to_owned())
 }
 
 /// Go's reader of YAML refuses bytes that are not UTF-8: to go on with others in their place would change what somebody wrote.
@@ -107,13 +83,13 @@ pub fn kind(value: &Value) -> &'static str {
 }
 
 /// The parts of a text between lines of three dashes, so that one which cannot be read does not spoil the others.
-fn documents(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn split(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
         let text = rest?;
         let mut at = 0;
         for line in text.split_inclusive(|byte| *byte == b'\n') {
-            if line.strip_prefix(b"---").is_some_and(|end| end.trim_ascii().is_empty()) {
+            if line.strip_prefix(b"---").is_some_and(|end| matches!(end.trim_ascii(), [] | [b'#', ..])) {
                 rest = Some(&text[at + line.len()..]);
                 return Some(&text[..at]);
             }
@@ -124,42 +100,6 @@ fn documents(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// One or more values of YAML as upstream reads it: the last of two keys counts, `010` is eight.
-fn read(text: &str, yaml: Yaml) -> Result<Vec<Value>, String> {
-    // People's own files: what protects a server from strangers would only get in the way of large definitions.
-    let budget = serde_saphyr::budget! { max_events: 50_000_000, max_nodes: 20_000_000, max_depth: 500, enforce_alias_anchor_ratio: false };
-    let options = serde_saphyr::options! {
-        legacy_octal_numbers: true,
-        strict_booleans: yaml == Yaml::New,
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
-        budget: budget,
-    };
-    let mut values: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        let words = error.without_snippet().to_string();
-        let line = error.location().map_or(0, |location| location.line());
-        format!("yaml: {}", complaint(words.split(" at line ").next().unwrap_or_default(), line))
-    })?;
-    values.iter_mut().for_each(whole_numbers);
-    Ok(values)
-}
-
-/// `1.0` is the integer 1 on its way through JSON.
-fn whole_numbers(value: &mut Value) {
-    match value {
-        Value::Number(number) if number.is_f64() => {
-            let float = number.as_f64().unwrap_or_default();
-            if float.fract() == 0.0 && float.abs() < 9e15 {
-                #[expect(clippy::cast_possible_truncation, reason = "it is whole, and small enough")]
-                let whole = float as i64;
-                *number = Number::from(whole);
-            }
-        }
-        Value::Array(items) => items.iter_mut().for_each(whole_numbers),
-        Value::Object(fields) => fields.values_mut().for_each(whole_numbers),
-        _ => {}
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -167,7 +107,7 @@ mod tests {
     use super::*;
 
     fn all(text: &str) -> Vec<Value> {
-        values(text.as_bytes(), Yaml::Old).into_iter().map(Result::unwrap).collect()
+        values(text.as_bytes()).into_iter().map(Result::unwrap).collect()
     }
 
     #[test]
@@ -180,13 +120,13 @@ mod tests {
         assert_eq!(all("{\"a\": 1}\n{\"b\": 2}"), [json!({"a": 1}), json!({"b": 2})]);
         assert_eq!(all("{\"a\": 1,}"), [json!({"a": 1})]);
         assert_eq!(all(""), Vec::<Value>::new());
-        assert_eq!(values(b"{\"a\": 1", Yaml::Old), [Err("unexpected EOF".to_owned())]);
+        assert_eq!(values(b"{\"a\": 1"), [Err("unexpected EOF".to_owned())]);
     }
 
     #[test]
-    fn what_words_mean_depends_on_the_age() {
-        assert_eq!(values(b"[yes, off, true]", Yaml::New), [Ok(json!(["yes", "off", true]))]);
-        assert_eq!(values(b"[yes, off, true]", Yaml::Old), [Ok(json!([true, false, true]))]);
+    fn only_manifests_gain_a_final_newline() {
+        assert_eq!(all("a: |\n  word"), [json!({"a": "word\n"})]);
+        assert_eq!(one(b"a: |\n  word"), Ok(json!({"a": "word"})));
     }
 
     #[test]
@@ -196,13 +136,13 @@ mod tests {
             (b"a: \xe9t\xe9 x\n", "invalid trailing UTF-8 octet"),
             (b"a: \xe9\n", "incomplete UTF-8 octet sequence"),
         ] {
-            assert_eq!(values(text, Yaml::Old), [Err(format!("error converting YAML to JSON: yaml: {words}"))]);
-            assert_eq!(one(text, Yaml::Old), Err(format!("yaml: {words}")));
+            assert_eq!(values(text), [Err(format!("error converting YAML to JSON: yaml: {words}"))]);
+            assert_eq!(one(text), Err(format!("yaml: {words}")));
         }
-        let found = values(b"a: 1\n---\nb: \xfc\n", Yaml::Old);
+        let found = values(b"a: 1\n---\nb: \xfc\n");
         assert_eq!((found.len(), &found[0]), (2, &Ok(json!({"a": 1}))));
-        assert_eq!(values(b"{\"a\": \"\xfc\"}", Yaml::Old), [Ok(json!({"a": "\u{fffd}"}))]);
-        assert_eq!(values("\u{feff}a: 1".as_bytes(), Yaml::Old), [Ok(json!({"a": 1}))]);
+        assert_eq!(values(b"{\"a\": \"\xfc\"}"), [Ok(json!({"a": "\u{fffd}"}))]);
+        assert_eq!(values("\u{feff}a: 1".as_bytes()), [Ok(json!({"a": 1}))]);
     }
 
     #[test]
@@ -215,7 +155,7 @@ mod tests {
             ("a: 1\nb c\nd: 1\n", "line 3: could not find expected ':'"),
             ("a: 1\nb: 1\n  c: 1\n", "line 3: mapping values are not allowed in this context"),
         ] {
-            let error = values(text.as_bytes(), Yaml::Old).remove(0).unwrap_err();
+            let error = values(text.as_bytes()).remove(0).unwrap_err();
             assert_eq!(error, format!("error converting YAML to JSON: yaml: {words}"), "{text}");
         }
     }

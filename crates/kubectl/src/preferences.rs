@@ -11,7 +11,7 @@ use crate::failure::Whole;
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
 use crate::output::open_error;
-use crate::parse::{self, Yaml};
+use crate::parse;
 use crate::session;
 
 pub const GROUP: &str = "kubectl.config.k8s.io/";
@@ -31,7 +31,7 @@ pub fn path(named: Option<&str>) -> Option<(PathBuf, bool)> {
 /// The first document of the file that is one of preferences.
 pub fn read(path: &Path) -> Result<Option<Value>, String> {
     let text = std::fs::read(path).map_err(|error| open_error(&path.display().to_string(), &error))?;
-    let documents = parse::values(&text, Yaml::Old);
+    let documents = parse::values(&text);
     let is_empty = documents.is_empty();
     let is_known = |one: &Value| one.text("kind") == "Preference" && one.text("apiVersion").starts_with(GROUP);
     match documents.into_iter().flatten().find(is_known) {

@@ -13,6 +13,13 @@ macro_rules! notice {
     };
 }
 
+/// Removes the credentials from an HTTP URL.
+pub fn redact_url(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| *scheme != "ssh") else { return url.to_owned() };
+    let host = rest.split('/').next().and_then(|authority| authority.rfind('@')).map_or(0, |end| end + 1);
+    format!("{scheme}://{}", &rest[host..])
+}
+
 /// Makes control characters visible, except newline and tab. ESC and CR are spelled as upstream spells them.
 pub fn escape(text: &str) -> Cow<'_, str> {
     let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');

@@ -230,8 +230,9 @@ impl Session {
             let again = body.try_clone().filter(|_| retries < RETRIES).map(|body| Request::from_parts(head.clone(), body));
             request = Request::from_parts(head, body);
             let trace = Trace::of(self.verbosity, &self.server, &request);
-            let response = self.pass(request).await?;
-            trace.answered(&response);
+            let response = self.pass(request).await;
+            trace.answered(response.as_ref().ok());
+            let response = response?;
             let after = response.headers().get(header::RETRY_AFTER).filter(|_| matches!(response.status().as_u16(), 429 | 500..));
             let Some((again, seconds)) = again.zip(after.and_then(|after| after.to_str().ok()?.parse::<u32>().ok())) else {
                 return Ok(response);

@@ -25,14 +25,24 @@ impl Trace {
         Self { verbosity, about, started: clock::monotonic() }
     }
 
-    pub fn answered<T>(self, response: &Response<T>) {
+    /// A request that failed without a response has an empty status.
+    pub fn answered<T>(self, response: Option<&Response<T>>) {
         if self.verbosity < 6 {
             return;
         }
-        let (status, time) = (response.status(), (clock::monotonic() - self.started).as_millis());
-        let headers = if self.verbosity >= 8 { format!("headers={} ", headers(response.headers())) } else { String::new() };
+        let status = response.map(|response| response.status().to_string()).unwrap_or_default();
+        let time = (clock::monotonic() - self.started).as_millis();
+        let detailed = response.filter(|_| self.verbosity >= 8);
+        let headers = detailed.map(|response| format!("headers={} ", headers(response.headers()))).unwrap_or_default();
         let text = format!("\"Response\" {}status=\"{status}\" {headers}milliseconds={time}", self.about);
         logged('I', "round_trippers.go:632", &text);
+    }
+}
+
+/// Reports that a setting comes from the pod that kubectl runs in.
+pub fn in_cluster(verbosity: i64, setting: &str) {
+    if verbosity >= 4 {
+        logged('I', "merged_client_builder.go:121", &format!("Using in-cluster {setting}"));
     }
 }
 

@@ -47,33 +47,57 @@ impl serde::de::Error for Fault {
 
 /// Each field must be of its own type.
 pub fn exactly<T: DeserializeOwned>(value: &Value) -> Result<T, Fault> {
-    T::deserialize(Reader { value, is_lenient: false })
+    T::deserialize(Reader { value, mode: Mode::Exact })
 }
 
 /// As people write YAML: a number where a text is wanted is that text and the other way round, `yes` is true, and nothing is an empty text, list or map.
 pub fn leniently<T: DeserializeOwned>(value: &Value) -> Result<T, Fault> {
-    T::deserialize(Reader { value, is_lenient: true })
+    T::deserialize(Reader { value, mode: Mode::Lenient })
+}
+
+/// As Go's JSON decoder reads: field names match in any case, and a null field is absent.
+pub fn ignoring_case<T: DeserializeOwned>(value: &Value) -> Result<T, Fault> {
+    T::deserialize(Reader { value, mode: Mode::IgnoreCase })
+}
+
+/// Both `leniently` and `ignoring_case`. Also skips unknown fields, even if the type denies them.
+pub fn ignoring_unknown<T: DeserializeOwned>(value: &Value) -> Result<T, Fault> {
+    T::deserialize(Reader { value, mode: Mode::IgnoreUnknown })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Exact,
+    Lenient,
+    IgnoreCase,
+    IgnoreUnknown,
+}
+
+impl Mode {
+    fn converts(self) -> bool {
+        matches!(self, Self::Lenient | Self::IgnoreUnknown)
+    }
 }
 
 #[derive(Clone, Copy)]
 struct Reader<'v> {
     value: &'v Value,
-    is_lenient: bool,
+    mode: Mode,
 }
 
 impl<'v> Reader<'v> {
     /// A text that may stand for something else.
     fn word(self) -> Option<&'v str> {
-        self.value.as_str().filter(|_| self.is_lenient)
+        self.value.as_str().filter(|_| self.mode.converts())
     }
 
     /// A list or a map that is left out is one without anything.
     fn or(self, empty: &'v Value) -> Self {
-        if self.is_lenient && self.value.is_null() { Self { value: empty, ..self } } else { self }
+        if self.mode.converts() && self.value.is_null() { Self { value: empty, ..self } } else { self }
     }
 
     fn number<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Fault> {
-        visit_number(self.word().and_then(crate::spelling::number).as_ref().or(self.value.as_number()), self, visitor)
+        visit_number(self.word().and_then(crate::scalar::decimal).as_ref().or(self.value.as_number()), self, visitor)
     }
 
     fn mismatch(self, expected: &dyn serde::de::Expected) -> Fault {
@@ -137,8 +161,8 @@ impl<'v> Deserializer<'v> for Reader<'v> {
     fn deserialize_str<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Fault> {
         match self.value {
             Value::String(text) => visitor.visit_borrowed_str(text),
-            Value::Null if self.is_lenient => visitor.visit_borrowed_str(""),
-            Value::Bool(_) | Value::Number(_) if self.is_lenient => visitor.visit_string(self.value.to_string()),
+            Value::Null if self.mode != Mode::Exact => visitor.visit_borrowed_str(""),
+            Value::Bool(_) | Value::Number(_) if self.mode.converts() => visitor.visit_string(self.value.to_string()),
             _ => Err(self.mismatch(&visitor)),
         }
     }
@@ -157,23 +181,23 @@ impl<'v> Deserializer<'v> for Reader<'v> {
 
     fn deserialize_seq<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Fault> {
         let Some(items) = self.or(&NO_ITEMS).value.as_array() else { return Err(self.mismatch(&visitor)) };
-        visitor.visit_seq(Items { items: items.iter().enumerate(), is_lenient: self.is_lenient })
+        visitor.visit_seq(Items { items: items.iter().enumerate(), mode: self.mode })
     }
 
     fn deserialize_map<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Fault> {
-        let Some(fields) = self.or(&NO_FIELDS).value.as_object() else { return Err(self.mismatch(&visitor)) };
-        visitor.visit_map(Fields { fields: fields.iter(), next: None, is_lenient: self.is_lenient })
+        self.deserialize_struct("", &[], visitor)
     }
 
-    fn deserialize_struct<V: Visitor<'v>>(self, _name: &'static str, _: &'static [&'static str], visitor: V) -> Result<V::Value, Fault> {
-        self.deserialize_map(visitor)
+    fn deserialize_struct<V: Visitor<'v>>(self, _: &'static str, names: &'static [&'static str], visitor: V) -> Result<V::Value, Fault> {
+        let Some(fields) = self.or(&NO_FIELDS).value.as_object() else { return Err(self.mismatch(&visitor)) };
+        visitor.visit_map(Fields { fields: fields.iter(), names, next: None, mode: self.mode })
     }
 
     fn deserialize_enum<V: Visitor<'v>>(self, _name: &'static str, _: &'static [&'static str], visitor: V) -> Result<V::Value, Fault> {
         match self.value {
             Value::String(name) => visitor.visit_enum(BorrowedStrDeserializer::new(name)),
             Value::Object(fields) if fields.len() == 1 => {
-                visitor.visit_enum(MapAccessDeserializer::new(Fields { fields: fields.iter(), next: None, is_lenient: self.is_lenient }))
+                visitor.visit_enum(MapAccessDeserializer::new(Fields { fields: fields.iter(), names: &[], next: None, mode: self.mode }))
             }
             _ => Err(self.mismatch(&visitor)),
         }
@@ -197,7 +221,7 @@ fn flag_of(word: &str) -> Option<bool> {
 
 struct Items<'v> {
     items: std::iter::Enumerate<std::slice::Iter<'v, Value>>,
-    is_lenient: bool,
+    mode: Mode,
 }
 
 impl<'v> SeqAccess<'v> for Items<'v> {
@@ -205,29 +229,46 @@ impl<'v> SeqAccess<'v> for Items<'v> {
 
     fn next_element_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<Option<S::Value>, Fault> {
         let Some((at, value)) = self.items.next() else { return Ok(None) };
-        seed.deserialize(Reader { value, is_lenient: self.is_lenient }).map(Some).map_err(|fault| fault.within(&format!("[{at}]")))
+        seed.deserialize(Reader { value, mode: self.mode }).map(Some).map_err(|fault| fault.within(&format!("[{at}]")))
     }
 }
 
 struct Fields<'v> {
     fields: serde_json::map::Iter<'v>,
+    /// The fields of the struct; empty for a map.
+    names: &'static [&'static str],
     /// That whose name was read.
-    next: Option<(&'v String, &'v Value)>,
-    is_lenient: bool,
+    next: Option<(&'v str, &'v Value)>,
+    mode: Mode,
+}
+
+impl<'v> Fields<'v> {
+    fn next_field(&mut self) -> Option<(&'v str, &'v Value)> {
+        self.fields.find_map(|(name, value)| {
+            if self.names.is_empty() || matches!(self.mode, Mode::Exact | Mode::Lenient) {
+                return Some((name.as_str(), value));
+            }
+            match self.names.iter().find(|known| known.eq_ignore_ascii_case(name)) {
+                _ if value.is_null() => None,
+                Some(known) => Some((*known, value)),
+                None => (self.mode == Mode::IgnoreCase).then_some((name.as_str(), value)),
+            }
+        })
+    }
 }
 
 impl<'v> MapAccess<'v> for Fields<'v> {
     type Error = Fault;
 
     fn next_key_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<Option<S::Value>, Fault> {
-        self.next = self.fields.next();
+        self.next = self.next_field();
         let Some((name, _)) = self.next else { return Ok(None) };
         seed.deserialize(BorrowedStrDeserializer::new(name)).map(Some).map_err(|fault: Fault| fault.within(name))
     }
 
     fn next_value_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<S::Value, Fault> {
         let (name, value) = self.next.take().expect("serde asks for a name before its value");
-        seed.deserialize(Reader { value, is_lenient: self.is_lenient }).map_err(|fault| fault.within(name))
+        seed.deserialize(Reader { value, mode: self.mode }).map_err(|fault| fault.within(name))
     }
 }
 

@@ -13,7 +13,7 @@ pub fn read(flag: &str, path: &Path) -> Result<String, String> {
 
 /// What `text` holds, if it is of the kind in one of the versions.
 pub fn parse<T: DeserializeOwned>(text: &str, kind: &str, versions: &[&str]) -> Result<T, String> {
-    of_kind(yaml::value(text).map_err(|error| error.without_snippet().to_string())?, kind, versions)
+    of_kind(yaml::value(text).map_err(|error| error.to_string())?, kind, versions)
 }
 
 /// The same for what stands within another file.

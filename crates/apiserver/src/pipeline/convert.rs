@@ -110,23 +110,8 @@ pub fn to_yaml(json: &[u8]) -> Result<Bytes, StatusError> {
 pub fn from_yaml(body: &[u8]) -> Result<(Bytes, Vec<String>), StatusError> {
     let bad = |error: &dyn std::fmt::Display| StatusError::bad_request(format!("error converting YAML to JSON: {error}"));
     let text = std::str::from_utf8(body).map_err(|error| bad(&error))?;
-    // The snippet would quote the lines around the error, which may be the values of a Secret.
-    let (value, repeated) =
-        yaml::last_wins(text).or_else(|_| yaml::last_wins(first_document(text))).map_err(|error| bad(error.without_snippet()))?;
+    let (value, repeated) = yaml::last_wins(text).map_err(|error| bad(&error))?;
     Ok((serde_json::to_vec(&value).map_err(StatusError::internal)?.into(), repeated))
-}
-
-/// Upstream reads no more of a body than that.
-fn first_document(text: &str) -> &str {
-    let (mut end, mut has_begun) = (0, false);
-    for line in text.split_inclusive('\n') {
-        if has_begun && line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace)) {
-            break;
-        }
-        has_begun |= !line.trim().is_empty() && !line.trim_start().starts_with(['#', '%']);
-        end += line.len();
-    }
-    &text[..end]
 }
 
 /// An object or list of a kind that has a protobuf form.

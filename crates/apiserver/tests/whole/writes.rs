@@ -155,10 +155,10 @@ async fn a_key_that_yaml_has_twice() {
     assert_eq!((warned.code, warned.warnings, &warned.body["data"]["x"]), (200, vec!["duplicate field 'data.x'".to_owned()], &json!("2")));
     let refused = server.send(Method::PATCH, &format!("{path}?fieldValidation=Strict"), STRATEGIC, patch).await;
     assert_eq!(refused.code, 422, "{}", refused.body);
-    let applied = "apiVersion: v1\nkind: ConfigMap\ndata:\n  y: a\n  y: b\n";
+    let applied = "apiVersion: v1\nkind: ConfigMap\ndata:\n  z: a\n  z: b\n";
     let strict = format!("{path}?fieldManager=m&fieldValidation=Strict");
     let refused = server.send(Method::PATCH, &strict, APPLY, applied).await;
-    let message = "error strict decoding YAML: yaml: unmarshal errors:\n  line 5: key \"y\" already set in map";
+    let message = "error strict decoding YAML: yaml: unmarshal errors:\n  line 5: key \"z\" already set in map";
     assert_eq!((refused.code, refused.body["message"].as_str().unwrap()), (400, message));
 }
 

@@ -1,8 +1,7 @@
 //! `kubectl diff`.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt;
 
 use anyhow::{Context, Result, anyhow};
 use serde_json::Value;
@@ -159,28 +158,20 @@ fn shown(mut live: Value, mut merged: Value, with_managed: bool, with_secrets: b
 
 /// A folder for each state, with a file for each object.
 struct Folders {
-    live: PathBuf,
-    merged: PathBuf,
-}
-
-impl Drop for Folders {
-    fn drop(&mut self) {
-        for folder in [&self.live, &self.merged] {
-            _ = std::fs::remove_dir_all(folder);
-        }
-    }
+    live: tempfile::TempDir,
+    merged: tempfile::TempDir,
 }
 
 impl Folders {
     fn create() -> Result<Self> {
-        Ok(Self { live: folder("LIVE")?, merged: folder("MERGED")? })
+        Ok(Self { live: crate::files::private_directory("LIVE-")?, merged: crate::files::private_directory("MERGED-")? })
     }
 
     fn write(&self, item: &Item, live: Option<&Value>, merged: Option<&Value>) -> Result<()> {
         let resource = &item.resource;
         let group = if resource.group.is_empty() { String::new() } else { format!("{}.", resource.group) };
         let name = format!("{group}{}.{}.{}.{}", resource.version, resource.kind, item.namespace, item.name).replace(['/', ':'], "_");
-        for (folder, state) in [(&self.live, live), (&self.merged, merged)] {
+        for (folder, state) in [(self.live.path(), live), (self.merged.path(), merged)] {
             let Some(state) = state else { continue };
             // Upstream writes `null` for a secret that is not there.
             let text = if state.is_null() && resource.kind != "Secret" { String::new() } else { yaml::text(state) };
@@ -199,7 +190,8 @@ impl Folders {
         let program = words.next().unwrap_or_default();
         // Upstream hands on plain flags and words, and drops all else.
         let is_plain = |word: &&str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-=".contains(&byte));
-        let status = std::process::Command::new(program).args(words.filter(is_plain)).arg(&self.live).arg(&self.merged).status();
+        let status =
+            std::process::Command::new(program).args(words.filter(is_plain)).arg(self.live.path()).arg(self.merged.path()).status();
         let status = status.map_err(|error| {
             let cause = if error.kind() == std::io::ErrorKind::NotFound {
                 "executable file not found in $PATH".to_owned()
@@ -216,18 +208,6 @@ impl Folders {
                 Err(Ended(u8::try_from(code).unwrap_or(2)).into())
             }
             None => Err(anyhow!("failed to run {program:?}: {status}")),
-        }
-    }
-}
-
-/// A new folder that nobody else can read.
-fn folder(prefix: &str) -> Result<PathBuf> {
-    loop {
-        let path = std::env::temp_dir().join(format!("{prefix}-{}", rand::random::<u32>()));
-        match std::fs::DirBuilder::new().mode(0o700).create(&path) {
-            Ok(()) => return Ok(path),
-            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(error).with_context(|| format!("creating {}", path.display())),
         }
     }
 }

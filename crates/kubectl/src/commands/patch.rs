@@ -12,7 +12,7 @@ use crate::files;
 use crate::flags::Flag;
 use crate::objects::{self, Item, Wanted};
 use crate::output;
-use crate::parse::{self, Yaml};
+use crate::parse;
 use crate::patches;
 
 pub static PATCH: Command = Command {
@@ -118,7 +118,7 @@ fn as_json(text: &[u8], source: &str) -> Result<Bytes> {
     if text.trim_ascii_start().starts_with(b"{") {
         return Ok(Bytes::copy_from_slice(text));
     }
-    let value = parse::one(text, Yaml::Old).map_err(|error| anyhow!("unable to parse {source:?}: {error}"))?;
+    let value = parse::one(text).map_err(|error| anyhow!("unable to parse {source:?}: {error}"))?;
     Ok(serde_json::to_vec(&value)?.into())
 }
 
@@ -159,7 +159,7 @@ mod tests {
     fn the_cause_is_told() {
         for (kind, patch, words) in [
             (Patch::Merge, "{a", "Invalid JSON Patch: key must be a string at line 1 column 2"),
-            (Patch::Strategic, "a: [", "unable to parse \"p.yaml\": yaml: line 1: did not find expected ',' or ']'"),
+            (Patch::Strategic, "a: [", "unable to parse \"p.yaml\": yaml: line 1: did not find expected node content"),
             (Patch::Json, "[{op: replace, path: /no/b, value: x}]", "Object to be patched is missing field (/no/b: missing value)"),
             (
                 Patch::Json,

@@ -331,10 +331,9 @@ async fn talk(session: &Session, given: &Given, pod: &Value) -> Result<(u8, Stri
     if given.on("leave-stdin-open") || policy == "Always" {
         return Ok((0, String::new()));
     }
-    // A container that failed is started again with OnFailure.
-    let done =
-        wait(session, pod, Duration::ZERO, |pod| if policy == "Never" { is_over(pod) } else { pod["status"]["phase"] == "Succeeded" })
-            .await?;
+    // With OnFailure, a failing container restarts forever. With Never, it may still be running if attaching failed.
+    let limit = if policy == "Never" { Duration::ZERO } else { given.time("pod-running-timeout") };
+    let done = wait(session, pod, limit, is_over).await?;
     if done["status"]["phase"] == "Succeeded" {
         return Ok((0, String::new()));
     }
@@ -414,6 +413,18 @@ mod tests {
             "restartPolicy": "Never", "dnsPolicy": "ClusterFirst", "containers": [{"name": "x", "image": "i", "args": ["a", "b"], "resources": {},
                 "stdin": true, "stdinOnce": true, "env": [{"name": "A", "value": "b,c"}], "ports": [{"containerPort": 80}]}]}});
         assert_eq!(pod(&given, "x").unwrap(), wanted);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_container_that_keeps_failing_times_out() {
+        let pod = json!({"kind": "Pod", "apiVersion": "v1", "metadata": {"namespace": "default", "name": "x", "uid": "1"},
+            "spec": {"restartPolicy": "OnFailure", "containers": [{"name": "x"}]},
+            "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
+        let list = json!({"metadata": {"resourceVersion": "1"}, "items": [pod]}).to_string();
+        let script = Script::new([pod.to_string()].into_iter().chain(vec![list; 6]));
+        let session = Call::scripted(&RUN, "x --image=i --attach --restart=OnFailure --pod-running-timeout=5s", &script);
+        let error = tokio::time::timeout(Duration::from_secs(60), session).await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("timed out"), "{error:#}");
     }
 
     #[tokio::test]

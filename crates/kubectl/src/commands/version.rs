@@ -5,12 +5,11 @@ use serde_json::{Value, json};
 
 use crate::command::{Call, Command, Completes};
 use crate::flags::Flag;
+use crate::kustomize::VERSION as KUSTOMIZE;
 use crate::output::{self, json as gojson, say, yaml};
 
 /// The version of Kubernetes whose kubectl this is.
 pub const VERSION: &str = "v1.36.0";
-/// The kustomize whose ways `apply -k` follows.
-const KUSTOMIZE: &str = "v5.8.1";
 
 pub static VERSION_COMMAND: Command = Command {
     name: "version",

@@ -95,6 +95,7 @@ impl Access {
         if !cluster.has("server") && given.some("server").is_none() {
             match pod {
                 Some(pod) => {
+                    crate::trace::in_cluster(given.number("v"), "configuration");
                     cluster = json!({"server": pod.server, "certificate-authority": pod.file("ca.crt")});
                     user = json!({"tokenFile": pod.file("token")});
                 }
@@ -108,6 +109,9 @@ impl Access {
         }
         // To the rest of the program an empty namespace means all of them.
         let namespace = [given.text("namespace"), context.text("namespace")].into_iter().find(|name| !name.is_empty());
+        if namespace.is_none() && pod.is_some() {
+            crate::trace::in_cluster(given.number("v"), "namespace");
+        }
         let namespace = namespace.or(pod.and_then(|pod| pod.namespace.as_deref())).unwrap_or("default").to_owned();
         let proxy = cluster["proxy-url"].as_str().map(|url| proxies::named(url, cluster_name)).transpose()?;
         let mut access = Self { cluster, user, namespace, proxy };

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use super::access::{Access, remove};
 use crate::fields::Fields;
 use crate::output::open_error;
-use crate::parse::{self, Yaml};
+use crate::parse;
 
 /// How long what a file had is used. Kubelets renew the tokens of pods there.
 const FILE_SECONDS: i64 = 60;
@@ -125,7 +125,7 @@ impl Credentials {
         if !output.status.success() {
             return Err(anyhow!("exec: executable {program} failed with exit code {}", output.status.code().unwrap_or(-1)));
         }
-        let answer = parse::one(&output.stdout, Yaml::Old).map_err(|error| anyhow!("decoding stdout: {error}"))?;
+        let answer = parse::one(&output.stdout).map_err(|error| anyhow!("decoding stdout: {error}"))?;
         let status = &answer["status"];
         if !status.is_object() {
             return Err(anyhow!("exec plugin didn't return a status field"));
@@ -193,7 +193,7 @@ mod tests {
             for _ in 0..2 {
                 assert_eq!(credentials.header().await.unwrap().unwrap(), "Bearer t");
             }
-            let told = parse::values(&std::fs::read(&runs).unwrap(), Yaml::Old);
+            let told = parse::values(&std::fs::read(&runs).unwrap());
             assert_eq!(told.len(), wanted);
             assert_eq!(told[0].as_ref().unwrap()["spec"], json!({"interactive": false, "cluster": {"server": "https://a"}}));
         }

@@ -131,11 +131,11 @@ pub fn check(config: &Value) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parse::{Yaml, one};
+    use crate::parse::one;
 
     #[test]
     fn values_of_other_types_are_refused_in_gos_words() {
-        let words = |text: &str| check(&one(text.as_bytes(), Yaml::Old).unwrap()).err().unwrap_or_default();
+        let words = |text: &str| check(&one(text.as_bytes()).unwrap()).err().unwrap_or_default();
         for (text, wanted) in [
             ("", ""),
             ("{clusters: null, extensions: 5, users: [{name: u, user: {as-user-extra: {a: [b]}, exec: {env: [{name: a}]}}}]}", ""),

@@ -1,31 +1,26 @@
-//! What a kustomization may say. Upstream's fields that this program does not have are refused by name, never passed over.
+//! The fields of a kustomization file.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Known to upstream, and not here.
-const MISSING: &[&str] = &[
-    "buildMetadata",
-    "configurations",
-    "crds",
-    "generators",
-    "helmChartInflationGenerator",
-    "helmCharts",
-    "helmGlobals",
-    "imageTags",
-    "inventory",
-    "openapi",
-    "transformers",
-    "validators",
-    "vars",
+use super::config::FieldSpec;
+use super::provenance::BuildMetadata;
+use super::vars::Var;
+use super::{helm, schema};
+use crate::parse;
+
+/// Deprecated fields and their successors, in the order of upstream's warnings.
+const DEPRECATED: &[(&str, &str)] = &[
+    ("bases", "resources"),
+    ("commonLabels", "labels"),
+    ("imageTags", "images"),
+    ("patchesJson6902", "patches"),
+    ("patchesStrategicMerge", "patches"),
+    ("vars", "replacements"),
 ];
-/// What upstream warns of, in its order, and what it would rather see.
-const OLD: &[(&str, &str)] =
-    &[("bases", "resources"), ("commonLabels", "labels"), ("patchesJson6902", "patches"), ("patchesStrategicMerge", "patches")];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -54,6 +49,18 @@ pub struct Kustomization {
     pub patches_json6902: Vec<Patch>,
     pub replacements: Vec<Replacement>,
     pub sort_options: SortOptions,
+    pub image_tags: Vec<Image>,
+    pub vars: Vec<Var>,
+    pub configurations: Vec<String>,
+    pub crds: Vec<String>,
+    pub openapi: schema::Source,
+    pub generators: Vec<String>,
+    pub transformers: Vec<String>,
+    pub validators: Vec<String>,
+    pub helm_globals: helm::Globals,
+    pub helm_charts: Vec<helm::Chart>,
+    pub helm_chart_inflation_generator: Vec<helm::LegacyChart>,
+    pub build_metadata: Vec<BuildMetadata>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -63,16 +70,6 @@ pub struct Labels {
     pub include_selectors: bool,
     pub include_templates: bool,
     pub fields: Vec<FieldSpec>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct FieldSpec {
-    pub group: String,
-    pub version: String,
-    pub kind: String,
-    pub path: String,
-    pub create: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -121,6 +118,7 @@ pub struct GeneratorOptions {
 #[serde(default, deny_unknown_fields)]
 pub struct Patch {
     pub path: String,
+    #[serde(alias = "jsonOp")]
     pub patch: String,
     pub target: Option<Selector>,
     pub options: PatchOptions,
@@ -187,8 +185,8 @@ pub struct FieldOptions {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct SortOptions {
-    pub order: String,
-    pub legacy_sort_options: LegacySort,
+    pub order: Order,
+    pub legacy_sort_options: Option<LegacySort>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -198,39 +196,34 @@ pub struct LegacySort {
     pub order_last: Vec<String>,
 }
 
-/// Reads a kustomization, and warns of what is old in it.
-pub fn read(value: Value, file: &Path) -> Result<Kustomization> {
-    let fields = value.as_object().ok_or_else(|| anyhow!("invalid Kustomization: {} has no fields", file.display()))?;
-    if let Some(name) = MISSING.iter().find(|name| fields.get(**name).is_some_and(|value| !value.is_null())) {
-        return Err(anyhow!("{}: the field {name:?} of kustomizations is not supported", file.display()));
-    }
-    for (name, instead) in OLD.iter().filter(|(name, _)| fields.contains_key(*name)) {
-        notice!(
-            "# Warning: '{name}' is deprecated. Please use '{instead}' instead. Run 'kustomize edit fix' to update your Kustomization automatically."
-        );
-    }
-    let read: Kustomization = serde_json::from_value(without_nulls(value)).map_err(|error| {
-        let text = error.to_string();
-        let unknown = text.strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
-        unknown
-            .map_or_else(|| anyhow!("invalid Kustomization: {text}"), |name| anyhow!("invalid Kustomization: json: unknown field {name:?}"))
-    })?;
-    if !matches!(read.kind.as_str(), "" | "Kustomization" | "Component") {
-        return Err(anyhow!("kind should be Kustomization or Component"));
-    }
-    if !matches!(read.sort_options.order.as_str(), "" | "fifo" | "legacy") {
-        return Err(anyhow!("{}: sortOptions.order must be fifo or legacy, not {:?}", file.display(), read.sort_options.order));
-    }
-    Ok(read)
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Order {
+    #[default]
+    Legacy,
+    Fifo,
 }
 
-/// A field without a value (`resources:` and nothing behind it) is as good as none.
-fn without_nulls(value: Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            fields.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key, without_nulls(value))).collect()
-        }
-        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
-        other => other,
+/// Parses a kustomization file, and warns about deprecated fields.
+pub fn read(text: &[u8]) -> Result<Kustomization> {
+    let value = parse::one(text).map_err(|error| anyhow!("invalid Kustomization: {error}"))?;
+    for (name, successor) in DEPRECATED.iter().filter(|(name, _)| !value[*name].is_null()) {
+        let caveat = if *name == "vars" { "[EXPERIMENTAL] " } else { "" };
+        notice!(
+            "# Warning: '{name}' is deprecated. Please use '{successor}' instead. {caveat}Run 'kustomize edit fix' to update your Kustomization automatically."
+        );
     }
+    // Upstream refuses an unquoted `yes` or `n` where it needs a string, but earlier releases accepted it.
+    let as_strings = || yaml::ignoring_case(&parse::documents(text, yaml::Dialect::Kustomize).first()?.as_ref().ok()?.value).ok();
+    let parsed = yaml::ignoring_case::<Option<Kustomization>>(&value).or_else(|fault| as_strings().ok_or(fault));
+    let parsed = parsed.map_err(|fault| match fault.unknown_field() {
+        Some(name) => anyhow!("invalid Kustomization: json: unknown field {name:?}"),
+        None => anyhow!("invalid Kustomization: {fault}"),
+    });
+    let mut file = parsed?.unwrap_or_default();
+    ensure!(matches!(file.kind.as_str(), "" | "Kustomization" | "Component"), "kind should be Kustomization or Component");
+    file.resources.append(&mut file.bases);
+    file.images.append(&mut file.image_tags);
+    file.helm_charts.extend(file.helm_chart_inflation_generator.drain(..).map(|legacy| legacy.upgrade(&mut file.helm_globals)));
+    Ok(file)
 }

@@ -1,61 +1,74 @@
 //! `configMapGenerator` and `secretGenerator`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Value, json};
 
-use super::Loader;
 use super::fields::{Generator, GeneratorOptions};
-use super::resource::{Resource, meant, restore};
+use super::loader::Loader;
+use super::resource::{Resource, restore, text};
+use super::select;
 use crate::data::{self, Entry, hash};
 
 /// How long the lines of a secret's value are.
 const LINE: usize = 70;
 
-/// Adds what a generator makes, or puts it into what a base has made.
-pub fn run(
+/// Adds the generated resource, or combines it with that of a base. Returns it, unless it was merged and so keeps its origin.
+pub fn run<'a>(
     kind: &str,
     generator: &Generator,
     common: &GeneratorOptions,
-    folder: &Path,
-    loader: &Loader,
-    resources: &mut Vec<Resource>,
-) -> Result<()> {
-    let mut made = make(kind, generator, common, &content(generator, folder, loader)?);
-    match (generator.behavior.as_str(), meant(resources, &made.object).first()) {
-        ("" | "create" | "unspecified", _) if resources.iter().any(|known| known.was(&made)) => {
-            return Err(anyhow!("may not add resource with an already registered id: {}", made.id()));
+    loader: &Loader<'_>,
+    resources: &'a mut Vec<Resource>,
+) -> Result<Option<&'a mut Resource>> {
+    ensure!(!generator.name.is_empty(), "a {} must have a name", kind.to_lowercase());
+    let mut made = make(kind, generator, common, &content(generator, loader)?);
+    let (id, behavior) = (made.id(), generator.behavior.as_str());
+    if !matches!(behavior, "merge" | "replace") {
+        if !matches!(behavior, "" | "create" | "unspecified") {
+            notice!("# Warning: unknown behavior {behavior:?} of generator {:?} is treated as create.", generator.name);
         }
-        ("" | "create" | "unspecified", _) => resources.push(made),
-        ("merge" | "replace", None) => {
-            return Err(anyhow!("merging from generator: id {} does not exist; cannot merge or replace", made.id()));
-        }
-        (behavior @ ("merge" | "replace"), Some(at)) => {
-            let known = &mut resources[*at];
-            if behavior == "merge" {
-                ["data", "binaryData"].iter().for_each(|field| inherit(&mut made.object, &known.object, field));
-            }
-            // It stays what and where the bases have made it.
-            let (meta, old) = (&mut made.object["metadata"], &known.object["metadata"]);
-            ["labels", "annotations"].iter().for_each(|field| inherit(meta, old, field));
-            ["name", "namespace"].iter().for_each(|field| restore(meta, field, &old[field]));
-            known.object = made.object;
-            known.is_hashed &= made.is_hashed;
-        }
-        (other, _) => return Err(anyhow!("{other:?} is not a behavior of a generator: create, merge or replace")),
+        let exists = resources.iter().any(|known| known.ids().any(|known| known.is(id)));
+        ensure!(!exists, "merging from generator: id {id} exists; behavior must be merge or replace");
+        resources.push(made);
+        return Ok(resources.last_mut());
     }
-    Ok(())
+    let known = match select::by_id(resources, id)[..] {
+        [] => bail!("merging from generator: id {id} does not exist; cannot merge or replace"),
+        [index] => &mut resources[index],
+        _ => bail!("merging from generator: found multiple objects that could accept merge of {id}"),
+    };
+    if behavior == "merge" {
+        ["data", "binaryData"].iter().for_each(|field| inherit(&mut made.object, &known.object, field));
+        if made.object["data"] == json!({}) {
+            restore(&mut made.object, "data", &Value::Null);
+        }
+    }
+    let (meta, old) = (&mut made.object["metadata"], &known.object["metadata"]);
+    ["labels", "annotations"].iter().for_each(|field| inherit(meta, old, field));
+    ["name", "namespace"].iter().for_each(|field| restore(meta, field, &old[field]));
+    known.object = made.object;
+    known.is_hashed &= made.is_hashed;
+    Ok((behavior == "replace").then_some(known))
+}
+
+/// `IAMPolicyGenerator`: a ServiceAccount that is bound to a Google service account.
+pub fn workload_identity(settings: &Value) -> Result<Resource> {
+    ensure!(settings["cloud"] == "gke", "cloud provider {} is not supported", settings["cloud"]);
+    let [name, project] = ["name", "projectId"].map(|field| text(&settings["serviceAccount"][field]));
+    let mut metadata = json!({"annotations": {"iam.gke.io/gcp-service-account": format!("{name}@{project}.iam.gserviceaccount.com")}});
+    ["name", "namespace"].iter().for_each(|field| restore(&mut metadata, field, &settings["kubernetesService"][field]));
+    Ok(Resource::new(json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})))
 }
 
 /// Adds the keys of the old map that the new one does not have.
 fn inherit(new: &mut Value, old: &Value, field: &str) {
     for (key, value) in old[field].as_object().into_iter().flatten() {
         if new[field].get(key).is_none() {
-            new[field][key] = value.clone();
+            new[field][key] = text(value).into();
         }
     }
 }
@@ -113,9 +126,9 @@ fn encoded(value: &[u8]) -> String {
 type Read<'a> = dyn Fn(&str) -> Result<Vec<Entry>> + 'a;
 
 /// What files, literals and files of variables say, each key once.
-fn content(generator: &Generator, folder: &Path, loader: &Loader) -> Result<BTreeMap<String, Vec<u8>>> {
+fn content(generator: &Generator, loader: &Loader<'_>) -> Result<BTreeMap<String, Vec<u8>>> {
     let envs: Vec<String> = generator.envs.iter().chain(Some(&generator.env).filter(|env| !env.is_empty())).cloned().collect();
-    let read = |path: &str| loader.read(&folder.join(path));
+    let read = |path: &str| loader.read(path);
     let sources: [(&str, &[String], &Read<'_>); 3] = [
         ("env source files:", &envs, &|path| variables(&read(path)?)),
         ("literal sources", &generator.literals, &|source| Ok(vec![literal(source)?])),
@@ -126,10 +139,6 @@ fn content(generator: &Generator, folder: &Path, loader: &Loader) -> Result<BTre
         for source in sources {
             let entries = entries(source).map_err(|error| anyhow!("loading KV pairs: {what} [{}]: {error}", sources.join(" ")))?;
             for (key, value) in entries {
-                let errors = api::names::config_map_key(&key);
-                if !errors.is_empty() {
-                    return Err(anyhow!("{key:?} is not a valid key name: {}", errors.join(";")));
-                }
                 if found.insert(key.clone(), value).is_some() {
                     return Err(anyhow!("configmap {} illegally repeats the key `{key}`", generator.name));
                 }
@@ -193,6 +202,7 @@ pub fn hash_of(object: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kustomize::loader::Workspace;
 
     /// As `kubectl kustomize` names them.
     #[test]
@@ -216,12 +226,13 @@ mod tests {
         write("text", "\u{feff}a\r\n".as_bytes());
         write("env", "\u{feff}A=\"1\"\r\nB".as_bytes());
         write("bad", b"A=\xff\n");
-        let loader = Loader { is_unrestricted: true, root: folder.path().to_owned() };
+        let workspace = Workspace::default();
+        let loader = Loader::new(&workspace, folder.path().to_str().unwrap(), false).unwrap();
         let made = |kind: &str, files: &[&str], envs: &[&str]| {
             let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
             let generator = Generator { name: "x".into(), files: list(files), envs: list(envs), ..Generator::default() };
             let mut resources = Vec::new();
-            run(kind, &generator, &GeneratorOptions::default(), folder.path(), &loader, &mut resources)?;
+            run(kind, &generator, &GeneratorOptions::default(), &loader, &mut resources)?;
             Ok::<_, anyhow::Error>(resources.remove(0).object)
         };
         let long = format!("{}\n8=\n", "/".repeat(70));

@@ -1,161 +1,115 @@
-//! Names that stand for other resources follow when those are renamed.
+//! Updates references to resources whose name or namespace has changed.
 
-use serde_json::Value;
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
 
-use super::resource::{Name, Resource, plain, visit};
-use crate::pods::spec_path;
+use super::config::NameReference;
+use super::order;
+use super::resource::{Gvk, History, Id, Resource, string};
 
-/// Fields with the name of a resource: its kind, the kind that refers to it (empty: whatever describes pods, from the pod's spec on), and where.
-const REFERENCES: &[(&str, &str, &str)] = &[
-    ("ConfigMap", "", "containers/env/valueFrom/configMapKeyRef/name"),
-    ("ConfigMap", "", "containers/envFrom/configMapRef/name"),
-    ("ConfigMap", "", "initContainers/env/valueFrom/configMapKeyRef/name"),
-    ("ConfigMap", "", "initContainers/envFrom/configMapRef/name"),
-    ("ConfigMap", "", "volumes/configMap/name"),
-    ("ConfigMap", "", "volumes/projected/sources/configMap/name"),
-    ("ConfigMap", "ClusterRole", "rules/resourceNames"),
-    ("ConfigMap", "Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/fastcgi-params-configmap"),
-    ("ConfigMap", "Role", "rules/resourceNames"),
-    ("Secret", "", "containers/env/valueFrom/secretKeyRef/name"),
-    ("Secret", "", "containers/envFrom/secretRef/name"),
-    ("Secret", "", "imagePullSecrets/name"),
-    ("Secret", "", "initContainers/env/valueFrom/secretKeyRef/name"),
-    ("Secret", "", "initContainers/envFrom/secretRef/name"),
-    ("Secret", "", "volumes/csi/nodePublishSecretRef/name"),
-    ("Secret", "", "volumes/projected/sources/secret/name"),
-    ("Secret", "", "volumes/secret/secretName"),
-    ("Secret", "ClusterRole", "rules/resourceNames"),
-    ("Secret", "Ingress", r"metadata/annotations/ingress.kubernetes.io\/auth-secret"),
-    ("Secret", "Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/auth-secret"),
-    ("Secret", "Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/auth-tls-secret"),
-    ("Secret", "Ingress", "spec/tls/secretName"),
-    ("Secret", "PersistentVolume", "spec/azureFile/secretName"),
-    ("Secret", "PersistentVolume", "spec/csi/controllerPublishSecretRef/name"),
-    ("Secret", "PersistentVolume", "spec/csi/nodePublishSecretRef/name"),
-    ("Secret", "PersistentVolume", "spec/csi/nodeStageSecretRef/name"),
-    ("Secret", "Role", "rules/resourceNames"),
-    ("Secret", "Service", "spec/template/spec/containers/env/valueFrom/secretKeyRef/name"),
-    ("Secret", "ServiceAccount", "imagePullSecrets/name"),
-    ("Secret", "ServiceAccount", "secrets/name"),
-    ("Secret", "StorageClass", "parameters/adminSecretName"),
-    ("Secret", "StorageClass", "parameters/secretName"),
-    ("Secret", "StorageClass", "parameters/secretRef"),
-    ("Secret", "StorageClass", "parameters/userSecretName"),
-    ("ServiceAccount", "", "serviceAccountName"),
-    ("PersistentVolumeClaim", "", "volumes/persistentVolumeClaim/claimName"),
-    ("PersistentVolume", "ClusterRole", "rules/resourceNames"),
-    ("PersistentVolume", "PersistentVolumeClaim", "spec/volumeName"),
-    ("PriorityClass", "", "priorityClassName"),
-    ("StorageClass", "PersistentVolume", "spec/storageClassName"),
-    ("StorageClass", "PersistentVolumeClaim", "spec/storageClassName"),
-    ("StorageClass", "StatefulSet", "spec/volumeClaimTemplates/spec/storageClassName"),
-    ("IngressClass", "Ingress", "spec/ingressClassName"),
-    ("Service", "Ingress", "spec/backend/serviceName"),
-    ("Service", "Ingress", "spec/defaultBackend/service/name"),
-    ("Service", "Ingress", "spec/rules/http/paths/backend/service/name"),
-    ("Service", "Ingress", "spec/rules/http/paths/backend/serviceName"),
-    ("Service", "StatefulSet", "spec/serviceName"),
-    ("ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding", "spec/policyName"),
-    ("MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding", "spec/policyName"),
-];
-
-/// Objects within objects that have a name, and a namespace or a kind beside it.
-const PAIRS: &[(&str, &str)] = &[
-    ("APIService", "spec/service"),
-    ("ClusterRoleBinding", "roleRef"),
-    ("ClusterRoleBinding", "subjects"),
-    ("CustomResourceDefinition", "spec/conversion/webhook/clientConfig/service"),
-    ("HorizontalPodAutoscaler", "spec/scaleTargetRef"),
-    ("MutatingWebhookConfiguration", "webhooks/clientConfig/service"),
-    ("RoleBinding", "roleRef"),
-    ("RoleBinding", "subjects"),
-    ("ValidatingWebhookConfiguration", "webhooks/clientConfig/service"),
-];
-
-/// What a renamed resource was called, and what it is called now.
-struct Renamed {
-    kind: String,
-    names: Vec<Name>,
-    trail: Vec<usize>,
-    is_namespaced: bool,
+/// The identities of a resource, which stay readable while the resources change.
+struct Entry<'a> {
+    id: Id<'a>,
+    previous: Vec<Id<'a>>,
+    resource: &'a Resource,
 }
 
-impl Renamed {
-    fn now(&self) -> &Name {
-        &self.names[self.names.len() - 1]
+impl Entry<'_> {
+    fn original(&self) -> Id<'_> {
+        self.previous.first().copied().unwrap_or(self.id)
+    }
+
+    /// A RoleBinding also sees the namespaces of its subjects.
+    fn can_see(&self, other: Id<'_>) -> bool {
+        let is_there = |subject: &Value| subject["kind"] == "ServiceAccount" && subject["namespace"] == other.namespace;
+        self.is_near(other)
+            || self.id.gvk.kind == "RoleBinding" && self.resource.object["subjects"].as_array().is_some_and(|all| all.iter().any(is_there))
+    }
+
+    fn is_near(&self, other: Id<'_>) -> bool {
+        self.id.is_cluster_scoped || other.is_cluster_scoped || self.id.scope() == other.scope()
     }
 }
 
-/// Where what is referred to must be.
-#[derive(Clone, Copy)]
-enum ReferenceScope<'a> {
-    /// In the namespace where the one who refers to it has ended up.
-    Now(&'a str),
-    /// In the one that the reference names, at any time.
-    Ever(&'a str),
-    /// What has no namespace itself refers to all.
-    Any,
-}
-
-/// Gives references the names that resources have by now.
-pub fn follow(resources: &mut [Resource]) {
-    let renamed: Vec<Renamed> = resources
-        .iter()
-        .filter(|resource| resource.names.len() > 1)
-        .map(|resource| Renamed {
-            kind: resource.kind().to_owned(),
-            names: resource.names.clone(),
-            trail: resource.trail.clone(),
-            is_namespaced: resource.is_namespaced(),
-        })
-        .collect();
-    for resource in resources {
-        let (kind, trail) = (resource.kind().to_owned(), resource.trail.clone());
-        let home = resource.namespace().to_owned();
-        let place = if resource.is_namespaced() { ReferenceScope::Now(&home) } else { ReferenceScope::Any };
-        let pods = spec_path(&kind);
-        for (to, from, path) in REFERENCES {
-            let path = match (*from, pods) {
-                ("", Some(pods)) => format!("{pods}/{path}"),
-                (from, _) if from == kind => (*path).to_owned(),
-                _ => continue,
-            };
-            visit(&mut resource.object, &path, false, &mut |name| {
-                if let Some(found) = name.as_str().and_then(|name| find(&renamed, to, name, place, &trail)) {
-                    *name = found.now().1.clone().into();
-                }
-            });
-        }
-        for (_, path) in PAIRS.iter().filter(|(from, _)| *from == kind) {
-            visit(&mut resource.object, path, false, &mut |pair| follow_pair(pair, &renamed, place, &trail));
+pub fn follow(resources: &mut [Resource], references: &[NameReference]) -> Result<()> {
+    let mut references: Vec<_> = references.iter().collect();
+    references.sort_by_cached_key(|reference| order::rank(reference.gvk()));
+    let summaries: Vec<_> = resources.iter().map(summary).collect();
+    let all: Vec<_> =
+        summaries.iter().map(|resource| Entry { id: resource.id(), previous: resource.previous_ids().collect(), resource }).collect();
+    for (resource, referrer) in resources.iter_mut().zip(&all) {
+        let role = &referrer.resource.object["roleRef"];
+        let role = role["apiGroup"].as_str().map(|group| Gvk { group, version: "", kind: string(&role["kind"]) });
+        for reference in &references {
+            for spec in reference.field_specs.iter().filter(|spec| spec.gvk().selects(referrer.original().gvk)) {
+                let kinds = [reference.gvk()].into_iter().chain(role.filter(|_| spec.path.ends_with("roleRef/name"))).collect();
+                let lookup = Lookup { all: &all, referrer, kinds };
+                spec.update(resource, &mut |field| lookup.update(field))?;
+            }
         }
     }
+    Ok(())
 }
 
-fn follow_pair(pair: &mut Value, renamed: &[Renamed], place: ReferenceScope<'_>, trail: &[usize]) {
-    let kind = pair["kind"].as_str().unwrap_or("Service").to_owned();
-    let Some(name) = pair["name"].as_str() else { return };
-    let namespace = pair["namespace"].as_str().map(str::to_owned);
-    let place = namespace.as_deref().map_or(place, ReferenceScope::Ever);
-    let Some(found) = find(renamed, &kind, name, place, trail) else { return };
-    let (place, name) = found.now();
-    pair["name"] = name.clone().into();
-    if matches!(kind.as_str(), "Service" | "ServiceAccount") && !place.is_empty() {
-        pair["namespace"] = place.clone().into();
+fn summary(resource: &Resource) -> Resource {
+    let (id, object) = (resource.id(), &resource.object);
+    let object = json!({
+        "apiVersion": object["apiVersion"], "kind": id.gvk.kind, "metadata": {"name": id.name, "namespace": id.namespace},
+        "roleRef": object["roleRef"], "subjects": object["subjects"],
+    });
+    Resource { history: resource.history.clone(), has_cluster_schema: resource.has_cluster_schema, ..Resource::new(object) }
+}
+
+struct Lookup<'a> {
+    all: &'a [Entry<'a>],
+    referrer: &'a Entry<'a>,
+    /// The target must match each of them.
+    kinds: Vec<Gvk<'a>>,
+}
+
+impl<'a> Lookup<'a> {
+    /// A reference is a name, a mapping with a name and a namespace, or a list of either.
+    fn update(&self, field: &mut Value) -> Result<()> {
+        if let Value::Array(items) = field {
+            return items.iter_mut().try_for_each(|item| self.update(item));
+        }
+        let found = self.candidates(string(field.get("name").unwrap_or(field)), field["namespace"].as_str());
+        let Some(Id { name, namespace, .. }) = found.first().map(|entry| entry.id) else { return Ok(()) };
+        let agree = found.iter().all(|other| other.id.name == name && (field.is_string() || other.id.namespace == namespace));
+        ensure!(agree, "found multiple possible referrals: {}", found.iter().map(|one| one.id.to_string()).collect::<Vec<_>>().join(", "));
+        match field {
+            Value::Object(fields) => {
+                fields.insert("name".into(), name.into());
+                fields.extend((!namespace.is_empty()).then(|| ("namespace".into(), namespace.into())));
+            }
+            _ => *field = name.into(),
+        }
+        Ok(())
+    }
+
+    fn candidates(&self, name: &str, namespace: Option<&str>) -> Vec<&'a Entry<'a>> {
+        let visible = || self.all.iter().filter(|entry| self.referrer.can_see(entry.id));
+        let mut found: Vec<_> = visible().filter(|entry| entry.previous.iter().any(|id| id.name == name)).collect();
+        found.retain(|entry| {
+            self.kinds.iter().all(|kind| entry.previous.iter().any(|id| kind.selects(id.gvk)))
+                && (self.referrer.is_near(entry.id) || entry.id.gvk.kind == "ServiceAccount")
+        });
+        if let Some(namespace) = namespace {
+            let is_original = visible().any(|entry| entry.original().scope() == namespace);
+            found.retain(|entry| namespace == if is_original { entry.original().scope() } else { entry.id.scope() });
+        }
+        // If overlays include one base several times, a reference means the copy from its own overlay.
+        for is_strict in [false, true] {
+            if found.len() > 1 {
+                found.retain(|entry| share_affixes(&entry.resource.history, &self.referrer.resource.history, is_strict));
+            }
+        }
+        found
     }
 }
 
-/// The resource that somebody means by a name: of several, the one that came the same way.
-fn find<'a>(renamed: &'a [Renamed], kind: &str, name: &str, place: ReferenceScope<'_>, trail: &[usize]) -> Option<&'a Renamed> {
-    let is_meant = |candidate: &&Renamed| {
-        let is_near = |then: &str| match place {
-            ReferenceScope::Now(home) if candidate.is_namespaced => plain(home) == plain(&candidate.now().0),
-            ReferenceScope::Ever(said) if candidate.is_namespaced => plain(said) == plain(then),
-            _ => true,
-        };
-        candidate.kind == kind && candidate.names.iter().any(|(then, known)| known == name && is_near(then))
-    };
-    let common = |candidate: &&Renamed| candidate.trail.iter().zip(trail).take_while(|(one, other)| one == other).count();
-    // The first of equals, as upstream.
-    renamed.iter().filter(is_meant).rev().max_by_key(common)
+/// Whether the outermost prefixes and suffixes agree. Unless strict, having none agrees with any.
+fn share_affixes(a: &History, b: &History, is_strict: bool) -> bool {
+    let agree = |a: &[String], b: &[String]| (a.ends_with(b) || b.ends_with(a)) && (!is_strict || a.is_empty() == b.is_empty());
+    agree(&a.prefixes, &b.prefixes) && agree(&a.suffixes, &b.suffixes)
 }

@@ -1,7 +1,7 @@
 //! The order in which the objects of a kustomization are printed and created: what others need comes first.
 
-use super::fields::SortOptions;
-use super::resource::Resource;
+use super::fields::{Order, SortOptions};
+use super::resource::{Gvk, Resource, or};
 
 const FIRST: &[&str] = &[
     "Namespace",
@@ -30,22 +30,24 @@ const FIRST: &[&str] = &[
 const LAST: &[&str] = &["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
 
 pub fn sort(resources: &mut [Resource], options: &SortOptions) {
-    if options.order == "fifo" {
+    if options.order == Order::Fifo {
         return;
     }
-    let own = &options.legacy_sort_options;
-    let is_own = !own.order_first.is_empty() || !own.order_last.is_empty();
-    let first: Vec<&str> = if is_own { own.order_first.iter().map(String::as_str).collect() } else { FIRST.to_vec() };
-    let last: Vec<&str> = if is_own { own.order_last.iter().map(String::as_str).collect() } else { LAST.to_vec() };
-    let place = |kind: &str| {
-        let early = first.iter().position(|known| *known == kind);
-        let late = last.iter().position(|known| *known == kind);
-        early.unwrap_or_else(|| late.map_or(first.len(), |at| first.len() + 1 + at))
-    };
-    let or = |text: &str, none: &str| if text.is_empty() { none.to_owned() } else { text.to_owned() };
     resources.sort_by_cached_key(|resource| {
-        let version = resource.text("apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
-        let kind = format!("{}_{version}_{}", or(resource.group(), "~G"), resource.kind());
-        (place(resource.kind()), kind, format!("{}|{}", or(resource.namespace(), "~X"), resource.name()))
+        let id = resource.id();
+        let custom = options.legacy_sort_options.as_ref().map(|custom| rank_in(id.gvk, &custom.order_first, &custom.order_last));
+        (custom.unwrap_or_else(|| rank(id.gvk)), format!("{}|{}", or(id.namespace, "~X"), id.name))
     });
+}
+
+pub fn rank(gvk: Gvk<'_>) -> (usize, String) {
+    rank_in(gvk, FIRST, LAST)
+}
+
+fn rank_in<T: AsRef<str>>(Gvk { group, version, kind }: Gvk<'_>, first: &[T], last: &[T]) -> (usize, String) {
+    let position = |kinds: &[T]| kinds.iter().position(|known| known.as_ref() == kind);
+    let rank = position(last).map(|index| first.len() + 1 + index).or(position(first)).unwrap_or(first.len());
+    // The core group sorts last, but a real Namespace must precede custom resources of the same kind.
+    let group = or(group, if kind == "Namespace" { "!" } else { "~G" });
+    (rank, format!("{group}_{}_{}", or(version, "~V"), or(kind, "~K")))
 }

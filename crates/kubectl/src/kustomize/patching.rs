@@ -1,181 +1,100 @@
 //! `patches`, and the older `patchesStrategicMerge` and `patchesJson6902`.
 
-use anyhow::{Result, anyhow};
-use kinds::facts::{Field, ListType};
-use kinds::patch::DIRECTIVE;
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use kinds::patch::json_patch;
-use kinds::schema::Schema;
 use serde_json::{Map, Value};
 
-use super::fields::{PatchOptions, Selector};
-use super::resource::{Matcher, Resource, meant, restore};
-use crate::parse::{Yaml, values};
+use super::fields::{Patch, PatchOptions};
+use super::loader::Loader;
+use super::merge::Merge;
+use super::resource::{self, Resource, Style, or, restore};
+use super::schema::{OpenApi, Schema};
+use super::select::{self, Matcher};
+use crate::parse;
 
-/// Applies a text that is one or more strategic patches, or a JSON patch.
-pub fn apply(text: &str, target: Option<&Selector>, options: PatchOptions, resources: &mut Vec<Resource>) -> Result<()> {
-    let values = values(text.as_bytes(), Yaml::New).into_iter().collect::<Result<Vec<Value>, _>>();
-    let values = values.map_err(|error| anyhow!("unable to parse SM or JSON patch from [{text}]: {error}"))?;
-    for patch in &values {
-        if let Some(patch) = patch.as_array() {
-            let target = target.ok_or_else(|| anyhow!("must specify a target for patch {text}"))?;
-            operations(patch, target, resources)?;
-        } else {
-            strategic(patch, target, options, resources)?;
+/// Whether references follow a name that a JSON patch changes. They do not for `patchesJson6902`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Renames {
+    Tracked,
+    Untracked,
+}
+
+/// Applies a JSON patch, or one or more strategic merge patches.
+pub fn apply(patch: &Patch, renames: Renames, resources: &mut Vec<Resource>, loader: &Loader<'_>, openapi: &OpenApi) -> Result<()> {
+    ensure!(patch.path.is_empty() != patch.patch.trim().is_empty(), "must specify exactly one of patch and path");
+    let source = or(&patch.path, "inline patch");
+    let text = if patch.path.is_empty() { patch.patch.trim_end().into() } else { loader.read(&patch.path)? };
+    let target = patch.target.as_ref().map(Matcher::new).transpose()?;
+    for document in resource::parse_partial(&text).with_context(|| format!("unable to parse SM or JSON patch from {source}"))? {
+        if document.object.is_array() {
+            let target = target.as_ref().with_context(|| format!("must specify a target for JSON patch: {source}"))?;
+            // Unlike resources, JSON patches are YAML 1.1.
+            let operations = match &parse::documents(&text, yaml::Dialect::Object)[..] {
+                [Ok(only)] => serde_json::to_vec(&only.value)?,
+                _ => serde_json::to_vec(&document.object)?,
+            };
+            for resource in resources.iter_mut().filter(|resource| target.is_patch_target(resource)) {
+                json(&operations, renames, resource).with_context(|| format!("applying {source} to {}", resource.id()))?;
+            }
+            continue;
         }
+        document.check_shape().with_context(|| source.to_owned())?;
+        for index in targets(&document, target.as_ref(), resources)? {
+            let context = format!("applying {source} to {}", resources[index].id());
+            strategic(&document, patch.options, &mut resources[index], openapi).context(context)?;
+        }
+        resources.retain(|resource| !resource.object.is_null());
     }
     Ok(())
 }
 
-fn operations(patch: &[Value], target: &Selector, resources: &mut [Resource]) -> Result<()> {
-    let matcher = Matcher::new(target)?;
-    for resource in resources.iter_mut().filter(|resource| matcher.selects(resource)) {
-        // Patches add to the annotations without making them first: upstream keeps notes of its own there.
-        if resource.object["metadata"]["annotations"].is_null() {
-            resource.object["metadata"]["annotations"] = Map::new().into();
-        }
-        let patched = json_patch(&resource.object, &serde_json::to_vec(patch)?);
-        resource.object = patched.map_err(|error| anyhow!("patching {}: {error}", resource.id()))?;
-        resource.check()?;
-        resource.note();
+fn targets(patch: &Resource, target: Option<&Matcher<'_>>, resources: &[Resource]) -> Result<Vec<usize>> {
+    if let Some(target) = target {
+        return Ok((0..resources.len()).filter(|index| target.is_patch_target(&resources[*index])).collect());
     }
-    Ok(())
-}
-
-fn strategic(patch: &Value, target: Option<&Selector>, options: PatchOptions, resources: &mut Vec<Resource>) -> Result<()> {
-    if !patch.is_object() || !(patch["metadata"].is_null() || patch["metadata"].is_object()) {
-        return Err(anyhow!("a strategic merge patch and its metadata must be objects: {patch}"));
-    }
-    let matcher = target.map(Matcher::new).transpose()?;
-    let found = match &matcher {
-        Some(matcher) => (0..resources.len()).filter(|at| matcher.selects(&resources[*at])).collect(),
-        None => meant(resources, patch),
+    let id = patch.id();
+    let count = match select::by_id(resources, id)[..] {
+        [index] => return Ok(vec![index]),
+        [] => "no",
+        _ => "multiple",
     };
-    if matcher.is_none() {
-        let count = found.len();
-        let id = Resource::new(patch.clone()).id();
-        if count == 0 {
-            return Err(anyhow!(
-                "no resource matches strategic merge patch {id:?}: no matches for Id {id}; failed to find unique target for patch {id}"
-            ));
-        }
-        if count > 1 {
-            return Err(anyhow!("multiple matches for Id {id}; failed to find unique target for patch {id}"));
-        }
+    bail!("no resource matches strategic merge patch \"{id}\": {count} matches for Id {id}; failed to find unique target for patch {id}")
+}
+
+fn json(operations: &[u8], renames: Renames, resource: &mut Resource) -> Result<()> {
+    if renames == Renames::Tracked {
+        resource.remember_id();
     }
-    if patch[DIRECTIVE] == "delete" {
-        found.into_iter().rev().for_each(|at| _ = resources.remove(at));
+    // Patches add annotations without creating the map, because upstream keeps its own state there.
+    if resource.object["metadata"]["annotations"].is_null() {
+        resource.object["metadata"]["annotations"] = Map::new().into();
+    }
+    resource.object = json_patch(&resource.object, operations).map_err(|error| anyhow!("{error}"))?;
+    resource.style = Style::default();
+    resource.check_shape()
+}
+
+/// A deleted resource becomes null.
+fn strategic(patch: &Resource, options: PatchOptions, resource: &mut Resource, openapi: &OpenApi) -> Result<()> {
+    if options.allow_name_change || options.allow_kind_change {
+        resource.remember_id();
+    }
+    let old = |pointer: &str| resource.object.pointer(pointer).cloned().unwrap_or_default();
+    let [version, kind, name, namespace] = ["/apiVersion", "/kind", "/metadata/name", "/metadata/namespace"].map(old);
+    let merge = Merge { style: &resource.style, openapi };
+    let Some(mut object @ Value::Object(_)) = merge.value("", Some(resource.object.take()), Some(&patch.object), Schema::Unknown)? else {
         return Ok(());
+    };
+    // With a target, the identity in the patch is a placeholder.
+    restore(&mut object, "apiVersion", &version);
+    if !options.allow_kind_change {
+        object["kind"] = kind;
     }
-    for at in found {
-        let resource = &mut resources[at];
-        let (old, schema) = (resource.object.clone(), resource.schema().and_then(Schema::of));
-        merge(&mut resource.object, patch, schema);
-        // With a target, what a patch says that it is means nothing.
-        restore(&mut resource.object, "apiVersion", &old["apiVersion"]);
-        restore(&mut resource.object["metadata"], "namespace", &old["metadata"]["namespace"]);
-        if !options.allow_name_change {
-            resource.object["metadata"]["name"] = old["metadata"]["name"].clone();
-        }
-        if !options.allow_kind_change {
-            resource.object["kind"] = old["kind"].clone();
-        }
-        resource.check()?;
-        resource.note();
+    if !options.allow_name_change && !name.is_null() {
+        object["metadata"]["name"] = name;
     }
+    restore(&mut object["metadata"], "namespace", &namespace);
+    resource.object = object;
+    resource.style.quoted.extend(patch.style.quoted.iter().cloned());
     Ok(())
-}
-
-/// Merges as kustomize does: items of a patch stand before those that it does not name.
-fn merge(value: &mut Value, patch: &Value, schema: Option<Schema<'static>>) {
-    let (Some(fields), Some(changes)) = (value.as_object_mut(), patch.as_object()) else {
-        *value = cleaned(patch);
-        return;
-    };
-    if changes.get(DIRECTIVE).is_some_and(|directive| directive == "replace") {
-        *value = cleaned(patch);
-        return;
-    }
-    for (key, change) in changes.iter().filter(|(key, _)| *key != DIRECTIVE) {
-        let below = schema.and_then(|schema| schema.child(key)).map(|(below, _)| below);
-        if change.is_null() || change[DIRECTIVE] == "delete" || is_told(change.as_array().map_or(&[], Vec::as_slice), "delete") {
-            fields.remove(key);
-            continue;
-        }
-        match (fields.get_mut(key), change) {
-            (Some(Value::Array(items)), Value::Array(changes)) => merge_list(items, changes, below),
-            (Some(known), Value::Object(_)) => merge(known, change, below),
-            // Such a text stood in quotes, which stay.
-            (Some(Value::String(known)), Value::Number(_) | Value::Bool(_)) if known.parse::<bool>().is_ok() || is_number(known) => {
-                *known = change.to_string();
-            }
-            _ => _ = fields.insert(key.clone(), cleaned(change)),
-        }
-    }
-}
-
-fn is_number(text: &str) -> bool {
-    text.parse::<f64>().is_ok_and(f64::is_finite)
-}
-
-/// An item that is only a directive speaks of its whole list.
-fn is_bare(item: &Value) -> bool {
-    item.as_object().is_some_and(|fields| fields.len() == 1 && fields.contains_key(DIRECTIVE))
-}
-
-fn is_told(items: &[Value], directive: &str) -> bool {
-    items.iter().any(|item| is_bare(item) && item[DIRECTIVE] == directive)
-}
-
-fn cleaned_list(items: &[Value]) -> Vec<Value> {
-    items.iter().filter(|item| !is_bare(item) && item[DIRECTIVE] != "delete").map(cleaned).collect()
-}
-
-fn merge_list(items: &mut Vec<Value>, changes: &[Value], schema: Option<Schema<'static>>) {
-    let field = if let Some(Schema::Built { field, .. }) = schema { field } else { None };
-    let Some(field) = field.filter(|field| field.strategy.merge && !is_told(changes, "replace")) else {
-        *items = cleaned_list(changes);
-        return;
-    };
-    let mut merged = Vec::with_capacity(items.len() + changes.len());
-    for change in changes.iter().filter(|change| !is_bare(change)) {
-        let at = items.iter().position(|item| is_same(item, change, field));
-        if change.get(DIRECTIVE).is_some_and(|directive| directive == "delete") {
-            at.map(|at| items.remove(at));
-            continue;
-        }
-        match at.map(|at| items.remove(at)) {
-            Some(mut item) => {
-                merge(&mut item, change, schema.map(Schema::item));
-                merged.push(item);
-            }
-            None => merged.push(cleaned(change)),
-        }
-    }
-    merged.append(items);
-    *items = merged;
-}
-
-/// Whether two items are the same one. What a patch does not say of an item's keys does not count.
-fn is_same(item: &Value, change: &Value, field: &Field) -> bool {
-    let Some(key) = field.merge_key.filter(|_| change.is_object()) else { return item == change };
-    let others: &[&str] = if let ListType::Map(names) = &field.list { names } else { &[] };
-    let agrees = |name: &&str| match (item.get(*name), change.get(*name)) {
-        (Some(known), Some(wanted)) => known == wanted,
-        // The protocol of a port is TCP where it is not said.
-        (None, Some(wanted)) => wanted == "TCP",
-        _ => true,
-    };
-    item.get(key) == change.get(key) && others.iter().all(agrees)
-}
-
-/// What is new, without directives and without fields that are to go.
-fn cleaned(value: &Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            let kept = fields.iter().filter(|(key, value)| *key != DIRECTIVE && !value.is_null());
-            Value::Object(kept.map(|(key, value)| (key.clone(), cleaned(value))).collect::<Map<_, _>>())
-        }
-        Value::Array(items) => cleaned_list(items).into(),
-        other => other.clone(),
-    }
 }

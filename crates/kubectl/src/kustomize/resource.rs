@@ -1,230 +1,263 @@
-//! An object on its way through kustomizations: what it was called before, and where it came from.
+//! An object during a build: its current and previous identities, and where it came from.
 
-use anyhow::{Result, anyhow};
-use regex::Regex;
-use serde_json::{Value, json};
+use std::collections::{HashSet, VecDeque};
+use std::fmt;
 
-use super::fields::Selector;
-use crate::patches::schema_named;
+use anyhow::{Result, anyhow, bail, ensure};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-/// A namespace and a name in it.
-pub type Name = (String, String);
+use super::defaults;
+use super::provenance::Origin;
+use crate::parse;
 
-#[derive(Clone, Debug)]
+/// Bookkeeping of other kustomize-based tools.
+const BUILD_ANNOTATIONS: [&str; 7] = [
+    "config.k8s.io/id",
+    "config.kubernetes.io/index",
+    "config.kubernetes.io/path",
+    "internal.config.kubernetes.io/id",
+    "internal.config.kubernetes.io/index",
+    "internal.config.kubernetes.io/path",
+    "internal.config.kubernetes.io/seqindent",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Gvk<'a> {
+    pub group: &'a str,
+    pub version: &'a str,
+    pub kind: &'a str,
+}
+
+impl<'a> Gvk<'a> {
+    pub fn new(api_version: &'a str, kind: &'a str) -> Self {
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        Self { group, version, kind }
+    }
+
+    pub fn of(object: &'a Value) -> Self {
+        Self::new(string(&object["apiVersion"]), string(&object["kind"]))
+    }
+
+    /// Empty parts match anything.
+    pub fn selects(self, other: Gvk<'_>) -> bool {
+        or(self.kind, other.kind) == other.kind
+            && or(self.group, other.group) == other.group
+            && or(self.version, other.version) == other.version
+    }
+}
+
+impl fmt::Display for Gvk<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", or(self.kind, "[noKind]"), or(self.version, "[noVer]"), or(self.group, "[noGrp]"))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Id<'a> {
+    pub gvk: Gvk<'a>,
+    pub name: &'a str,
+    pub namespace: &'a str,
+    pub is_cluster_scoped: bool,
+}
+
+impl<'a> Id<'a> {
+    /// The effective namespace; empty for a cluster-scoped kind.
+    pub fn scope(self) -> &'a str {
+        if self.is_cluster_scoped { "" } else { or(self.namespace, "default") }
+    }
+
+    pub fn is(self, other: Id<'_>) -> bool {
+        self.name == other.name && self.gvk == other.gvk && (self.is_cluster_scoped || self.scope() == other.scope())
+    }
+}
+
+impl fmt::Display for Id<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}.{}", self.gvk, or(self.name, "[noName]"), or(self.namespace, "[noNs]"))
+    }
+}
+
+/// The details of YAML syntax that affect the result of a strategic merge.
+#[derive(Clone, Debug, Default)]
+pub struct Style {
+    /// Keys written without a value, which a merge drops. An explicit `null` stays.
+    pub blank: HashSet<String>,
+    /// Keys with their quoted values. The quotes stay when a patch sets a number.
+    pub quoted: HashSet<(String, String)>,
+}
+
+/// References and patches may use any earlier name.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    /// Kind, name and namespace, oldest first.
+    previous: Vec<[String; 3]>,
+    pub prefixes: Vec<String>,
+    pub suffixes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default)]
 pub struct Resource {
     pub object: Value,
-    /// All that it was called, first to last. References and patches may use any of them.
-    pub names: Vec<Name>,
-    /// The kustomizations that it came through, the outermost first. Tells apart what several bases call the same.
-    pub trail: Vec<usize>,
+    pub style: Style,
+    pub history: History,
+    pub origin: Origin,
+    pub transformations: Vec<Origin>,
+    /// The variables that take their value from this resource.
+    pub vars: Vec<String>,
     /// The name gets a hash of the content.
     pub is_hashed: bool,
+    pub is_from_chart: bool,
+    /// The `openapi` field declares the kind as cluster-scoped.
+    pub has_cluster_schema: bool,
 }
 
 impl Resource {
     pub fn new(object: Value) -> Self {
-        let mut resource = Self { object, names: Vec::new(), trail: Vec::new(), is_hashed: false };
-        resource.names.push(resource.current());
+        Self { object, ..Self::default() }
+    }
+
+    fn from_document(document: yaml::Document) -> Self {
+        let mut resource = Self::new(document.value);
+        for source in document.sources {
+            let (parent, key) = source.pointer.rsplit_once('/').unwrap_or_default();
+            let key = || key.replace("~1", "/").replace("~0", "~");
+            if !source.is_plain {
+                resource.style.quoted.insert((key(), source.text));
+            } else if source.text.is_empty() {
+                resource.style.blank.insert(key());
+            } else if parent == "/metadata/annotations" || source.pointer == "/metadata/name" {
+                // These are strings as spelled, such as `1.10`.
+                if let Some(value) = resource.object.pointer_mut(&source.pointer).filter(|value| !value.is_null()) {
+                    *value = source.text.into();
+                }
+            }
+        }
         resource
     }
 
-    pub fn text(&self, name: &str) -> &str {
-        self.object[name].as_str().unwrap_or_default()
+    pub fn id(&self) -> Id<'_> {
+        let (gvk, metadata) = (Gvk::of(&self.object), &self.object["metadata"]);
+        let is_cluster_scoped = self.has_cluster_schema || defaults::is_cluster_scoped(gvk);
+        Id { gvk, name: string(&metadata["name"]), namespace: string(&metadata["namespace"]), is_cluster_scoped }
     }
 
-    pub fn kind(&self) -> &str {
-        self.text("kind")
+    pub fn previous_ids(&self) -> impl Iterator<Item = Id<'_>> {
+        let id = self.id();
+        self.history.previous.iter().map(move |[kind, name, namespace]| Id { gvk: Gvk { kind, ..id.gvk }, name, namespace, ..id })
     }
 
-    pub fn group(&self) -> &str {
-        self.text("apiVersion").split_once('/').map_or("", |(group, _)| group)
+    pub fn ids(&self) -> impl Iterator<Item = Id<'_>> {
+        self.previous_ids().chain([self.id()])
     }
 
-    fn version(&self) -> &str {
-        self.text("apiVersion").rsplit('/').next().unwrap_or_default()
+    pub fn original_id(&self) -> Id<'_> {
+        self.previous_ids().next().unwrap_or_else(|| self.id())
     }
 
-    fn meta(&self, name: &str) -> &str {
-        self.object["metadata"][name].as_str().unwrap_or_default()
+    /// Call before a change that references should follow.
+    pub fn remember_id(&mut self) {
+        let id = self.id();
+        let previous = [id.gvk.kind, id.name, id.scope()].map(str::to_owned);
+        self.history.previous.push(previous);
     }
 
-    pub fn name(&self) -> &str {
-        self.meta("name")
+    /// The configuration of a plugin.
+    pub fn settings<T: DeserializeOwned>(&self) -> Result<T> {
+        Ok(yaml::ignoring_unknown(&self.object)?)
     }
 
-    pub fn namespace(&self) -> &str {
-        self.meta("namespace")
-    }
-
-    pub fn current(&self) -> Name {
-        (self.namespace().to_owned(), self.name().to_owned())
-    }
-
-    /// Gives it another name, and remembers the old one.
-    pub fn rename(&mut self, name: String) {
-        self.object["metadata"]["name"] = name.into();
-        self.note();
-    }
-
-    pub fn note(&mut self) {
-        let current = self.current();
-        if self.names.last() != Some(&current) {
-            self.names.push(current);
-        }
-    }
-
-    /// Patches and replacements may put anything anywhere, and names are written into the metadata afterwards.
-    pub fn check(&self) -> Result<()> {
+    /// Patches can write anything anywhere, and later steps write into the metadata.
+    pub fn check_shape(&self) -> Result<()> {
         let metadata = &self.object["metadata"];
-        if self.object.is_object() && (metadata.is_null() || metadata.is_object()) {
-            return Ok(());
-        }
-        Err(anyhow!("{}: a patch or a replacement has left metadata that is not an object", self.id()))
+        let is_valid = self.object.is_object() && (metadata.is_null() || metadata.is_object());
+        ensure!(is_valid, "{}: a resource and its metadata must be mappings", self.id());
+        Ok(())
     }
 
-    /// Kinds that nobody knows are taken to be in namespaces, as upstream does.
-    pub fn is_namespaced(&self) -> bool {
-        let alike = |row: &&&dyn kinds::Row| row.info().group == self.group() && row.info().kind == self.kind();
-        kinds::rows().iter().find(alike).is_none_or(|row| row.info().is_namespaced())
+    pub fn validate(&self) -> Result<()> {
+        self.check_shape()?;
+        let (id, metadata) = (self.id(), &self.object["metadata"]);
+        ensure!(!id.gvk.kind.is_empty(), "missing kind in object {id}");
+        let has_name = !id.name.is_empty() || metadata["generateName"].is_string() || id.gvk.kind.ends_with("List");
+        ensure!(has_name, "missing metadata.name in object {id}");
+        Ok(())
     }
 
-    pub fn schema(&self) -> Option<&'static str> {
-        schema_named(self.group(), self.version(), self.kind())
-    }
-
-    /// `Deployment.v1.apps/web.[noNs]`.
-    pub fn id(&self) -> String {
-        id(self.group(), self.version(), self.kind(), self.name(), self.namespace())
-    }
-
-    /// Whether both would be one object in a cluster.
-    pub fn is(&self, other: &Self) -> bool {
-        self.name() == other.name() && self.is_of_kind(other) && plain(self.namespace()) == plain(other.namespace())
-    }
-
-    /// The same by any of its names.
-    pub fn was(&self, other: &Self) -> bool {
-        let is_there = |place: &str| plain(place) == plain(other.namespace()) || !self.is_namespaced();
-        self.is_of_kind(other) && self.names.iter().any(|(place, name)| name == other.name() && is_there(place))
-    }
-
-    fn is_of_kind(&self, other: &Self) -> bool {
-        self.kind() == other.kind() && self.group() == other.group()
-    }
-
-    /// Annotations are texts in the end, however they were written, and an empty map of them goes.
+    /// Makes all annotations strings, and removes the field if it is empty.
     pub fn finish(&mut self) {
-        let Some(meta) = self.object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
-        match meta.get_mut("annotations") {
-            Some(Value::Object(marks)) if !marks.is_empty() => {
-                marks.values_mut().filter(|value| !value.is_string()).for_each(|value| *value = value.to_string().into());
-            }
-            _ => _ = meta.remove("annotations"),
+        let Some(metadata) = self.object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
+        let Some(Value::Object(mut annotations)) = metadata.remove("annotations") else { return };
+        annotations.retain(|key, _| !BUILD_ANNOTATIONS.contains(&key.as_str()));
+        for (key, value) in &mut annotations {
+            *value = if value.is_null() && !self.style.blank.contains(key) { "null".into() } else { text(value).into() };
+        }
+        if !annotations.is_empty() {
+            metadata.insert("annotations".into(), annotations.into());
         }
     }
 }
 
-/// Where the resources are that a patch or a generator describes. Without a namespace it means those without one, or else those of any.
-pub fn meant(resources: &[Resource], object: &Value) -> Vec<usize> {
-    let other = Resource::new(object.clone());
-    let all = |fits: &dyn Fn(&Resource) -> bool| (0..resources.len()).filter(|at| fits(&resources[*at])).collect::<Vec<_>>();
-    let found = all(&|known| known.was(&other));
-    if !found.is_empty() || !other.namespace().is_empty() {
-        return found;
-    }
-    all(&|known| known.is_of_kind(&other) && known.names.iter().any(|(_, name)| name == other.name()))
+/// The resources in a file.
+pub fn parse(text: &[u8]) -> Result<Vec<Resource>> {
+    let resources = parse_partial(text)?;
+    resources.iter().try_for_each(Resource::validate)?;
+    Ok(resources)
 }
 
-/// Gives a field its old value again; null: it had none.
+/// The documents in a file, with lists expanded. A patch with a target needs no identity.
+pub fn parse_partial(text: &[u8]) -> Result<Vec<Resource>> {
+    let documents = parse::documents(text, yaml::Dialect::Kustomize).into_iter().map(|document| document.map(Resource::from_document));
+    let mut pending: VecDeque<_> = documents.collect::<Result<_, _>>().map_err(|error| anyhow!("MalformedYAMLError: {error}"))?;
+    let mut resources = Vec::new();
+    while let Some(mut resource) = pending.pop_front() {
+        let is_list = resource.id().gvk.kind.ends_with("List");
+        match resource.object.get_mut("items").filter(|_| is_list).map(Value::take) {
+            Some(Value::Array(items)) => {
+                pending.extend(items.into_iter().map(|item| Resource { style: resource.style.clone(), ..Resource::new(item) }));
+            }
+            Some(Value::Null) => {}
+            Some(_) => bail!("expected array in {}/items", resource.id().gvk.kind),
+            None if is_empty(&resource.object) => {}
+            None => resources.push(resource),
+        }
+    }
+    Ok(resources)
+}
+
+pub fn duplicate(resources: &[Resource]) -> Option<Id<'_>> {
+    let mut seen = HashSet::new();
+    resources.iter().map(Resource::id).find(|id| !seen.insert((id.gvk, id.name, id.scope())))
+}
+
+pub fn check_unique(resources: &[Resource]) -> Result<()> {
+    duplicate(resources).map_or(Ok(()), |id| Err(anyhow!("may not add resource with an already registered id: {id}")))
+}
+
+/// Sets a field back to its old value, or removes it if that was null.
 pub fn restore(object: &mut Value, field: &str, old: &Value) {
     if let Some(fields) = object.as_object_mut() {
         _ = if old.is_null() { fields.remove(field) } else { fields.insert(field.to_owned(), old.clone()) };
     }
 }
 
-/// No namespace is as good as the default one.
-pub fn plain(namespace: &str) -> &str {
-    if namespace.is_empty() { "default" } else { namespace }
+pub fn or<'a>(text: &'a str, default: &'a str) -> &'a str {
+    if text.is_empty() { default } else { text }
 }
 
-pub fn id(group: &str, version: &str, kind: &str, name: &str, namespace: &str) -> String {
-    let or = |text: &str, none: &str| if text.is_empty() { none.to_owned() } else { text.to_owned() };
-    format!(
-        "{}.{}.{}/{}.{}",
-        or(kind, "[noKind]"),
-        or(version, "[noVer]"),
-        or(group, "[noGrp]"),
-        or(name, "[noName]"),
-        or(namespace, "[noNs]")
-    )
+pub fn string(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
-/// A selector that is ready to be asked.
-pub struct Matcher<'a> {
-    selector: &'a Selector,
-    name: Regex,
-    namespace: Regex,
-    group: Regex,
-    version: Regex,
-    kind: Regex,
-    labels: api::selector::Selector,
-    annotations: api::selector::Selector,
+/// A scalar of any type as a string.
+pub fn text(value: &Value) -> String {
+    if value.is_null() || value.is_string() { string(value).to_owned() } else { value.to_string() }
 }
 
-impl<'a> Matcher<'a> {
-    pub fn new(selector: &'a Selector) -> Result<Self> {
-        let whole = |text: &str| Regex::new(&format!("^(?:{text})$")).map_err(|error| anyhow!("{text:?} selects nothing: {error}"));
-        let set = |text: &str| api::selector::Selector::parse(text).map_err(|error| anyhow!("{error}"));
-        Ok(Self {
-            selector,
-            name: whole(&selector.name)?,
-            namespace: whole(&selector.namespace)?,
-            group: whole(&selector.group)?,
-            version: whole(&selector.version)?,
-            kind: whole(&selector.kind)?,
-            labels: set(&selector.label_selector)?,
-            annotations: set(&selector.annotation_selector)?,
-        })
-    }
-
-    pub fn selects(&self, resource: &Resource) -> bool {
-        let Selector { group, version, kind, name, namespace, .. } = self.selector;
-        let map = |field: &str| {
-            let map = resource.object["metadata"][field].as_object().into_iter().flatten();
-            map.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
-        };
-        let fits = |(place, known): &Name| {
-            (name.is_empty() || self.name.is_match(known))
-                && (namespace.is_empty() || self.namespace.is_match(place) || plain(place) == namespace)
-        };
-        (group.is_empty() || self.group.is_match(resource.group()))
-            && (version.is_empty() || self.version.is_match(resource.version()))
-            && (kind.is_empty() || self.kind.is_match(resource.kind()))
-            && resource.names.iter().any(fits)
-            && self.labels.matches(&map("labels"))
-            && self.annotations.matches(&map("annotations"))
-    }
+pub fn is_scalar(value: &Value) -> bool {
+    !value.is_object() && !value.is_array()
 }
 
-/// Calls `change` with every value at a path like `spec/template/spec/containers/image`, whose lists need no mention. Makes what is missing if `create`,
-/// but no list that `[]` marks. `\/` is a slash within a name.
-pub fn visit(value: &mut Value, path: &str, create: bool, change: &mut dyn FnMut(&mut Value)) {
-    match value {
-        Value::Array(items) => return items.iter_mut().for_each(|item| visit(item, path, create, change)),
-        Value::Null if !create => return,
-        _ if path.is_empty() => return change(value),
-        Value::Null => *value = json!({}),
-        _ => {}
-    }
-    let path = path.trim_start_matches('/');
-    let end = path.match_indices('/').map(|(at, _)| at).find(|at| !path[..*at].ends_with('\\')).unwrap_or(path.len());
-    let name = path[..end].replace("\\/", "/");
-    let (name, is_list) = name.strip_suffix("[]").map_or((name.as_str(), false), |name| (name, true));
-    let Some(fields) = value.as_object_mut() else { return };
-    if create && !is_list && !fields.contains_key(name) {
-        fields.insert(name.to_owned(), Value::Null);
-    }
-    if let Some(below) = fields.get_mut(name).filter(|below| !(is_list && below.is_null())) {
-        visit(below, &path[end..], create, change);
-    }
+pub fn is_empty(value: &Value) -> bool {
+    value.is_null() || value.as_object().is_some_and(serde_json::Map::is_empty) || value.as_array().is_some_and(Vec::is_empty)
 }

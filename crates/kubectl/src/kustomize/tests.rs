@@ -1,72 +1,120 @@
-//! An overlay whose result is what upstream's kustomize printed, and small cases of names and replacements.
+//! Whole builds, compared with recorded output of kustomize v5.8.1.
 
 use std::path::Path;
 
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
 use super::*;
 use crate::output::yaml;
+use crate::parse;
 
-/// `over.yaml` is what upstream's `kubectl kustomize over` prints.
-#[tokio::test]
-async fn an_overlay_is_upstreams() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/kustomize/testdata");
-    let objects = build(&folder.join("over").display().to_string(), &Options::default()).await.unwrap();
-    let text = objects.iter().map(yaml::text).collect::<Vec<_>>().join("---\n");
-    let expected = std::fs::read_to_string(folder.join("over.yaml")).unwrap();
-    for (line, (found, wanted)) in text.lines().zip(expected.lines()).enumerate() {
-        assert_eq!(found, wanted, "line {}", line + 1);
+const TESTDATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kustomize/testdata");
+
+/// A directory with the files of an archive, in which each starts with a line `== PATH`.
+fn unpack(archive: &str) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, content) in archive.split("== ").filter_map(|file| file.split_once('\n')) {
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
     }
-    assert_eq!(text.len(), expected.len());
+    directory
 }
 
-#[test]
-fn what_is_not_supported_is_named() {
-    let read = |text: &str| {
-        let value = values(text.as_bytes(), Yaml::New).remove(0).unwrap();
-        fields::read(value, Path::new("kustomization.yaml")).unwrap_err().to_string()
-    };
-    assert_eq!(read("helmCharts: [{name: x}]"), "kustomization.yaml: the field \"helmCharts\" of kustomizations is not supported");
-    assert_eq!(read("foo: bar"), "invalid Kustomization: json: unknown field \"foo\"");
+/// The output or the error.
+async fn printed(target: impl AsRef<Path>, options: Options) -> String {
+    match build(target.as_ref().to_str().unwrap(), options).await {
+        Ok(resources) => resources.iter().map(|resource| yaml::text(&resource.object)).collect::<Vec<_>>().join("---\n"),
+        Err(error) => format!("{error:#}"),
+    }
 }
 
-fn resources(text: &str) -> Vec<Resource> {
-    values(text.as_bytes(), Yaml::New).into_iter().map(|value| Resource::new(value.unwrap())).collect()
+#[tokio::test]
+async fn output_equals_upstreams() {
+    assert_eq!(printed(format!("{TESTDATA}/over"), Options::default()).await, include_str!("testdata/over.yaml"));
+    for case in std::fs::read_dir(format!("{TESTDATA}/cases")).unwrap().map(|entry| entry.unwrap().path()) {
+        let archive = std::fs::read_to_string(&case).unwrap();
+        let (files, expected) = archive.split_once("== expected\n").unwrap();
+        assert_eq!(printed(&unpack(files), Options::default()).await, expected, "{}", case.display());
+    }
 }
 
-/// What upstream makes of these patches.
-#[test]
-fn patches_merge_lists_by_their_keys() {
-    let mut found = resources(
-        "{apiVersion: apps/v1, kind: Deployment, metadata: {name: x}, spec: {template: {spec: {containers: [{name: x, image: x, args: [a], env: [{name: A, \
-         value: a}, {name: B, value: b}]}, {name: c, image: c}], tolerations: [{key: a}]}}}}",
-    );
-    let patch = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: x}, spec: {template: {spec: {containers: [{name: c, tty: true}, {name: side, image: \
-                 s}, {name: x, args: [z], env: [{name: B, $patch: delete}, {name: C, value: c}]}], tolerations: [{key: b}]}}}}";
-    patching::apply(patch, None, fields::PatchOptions::default(), &mut found).unwrap();
-    let expected = "{containers: [{name: c, image: c, tty: true}, {name: side, image: s}, {name: x, image: x, args: [z], env: [{name: C, value: c}, {name: A, \
-                    value: a}]}], tolerations: [{key: b}]}";
-    assert_eq!(found[0].object["spec"]["template"]["spec"], values(expected.as_bytes(), Yaml::New).remove(0).unwrap());
-    let missing =
-        patching::apply("{apiVersion: v1, kind: Service, metadata: {name: nope}}", None, fields::PatchOptions::default(), &mut found);
-    assert_eq!(
-        missing.unwrap_err().to_string(),
-        "no resource matches strategic merge patch \"Service.v1.[noGrp]/nope.[noNs]\": no matches for Id Service.v1.[noGrp]/nope.[noNs]; failed to find \
-         unique target for patch Service.v1.[noGrp]/nope.[noNs]"
-    );
+#[tokio::test]
+async fn a_block_scalar_at_the_end_of_a_file_gains_no_newline() {
+    let comments = "#- disabled.yaml\n".repeat(200);
+    let files = format!("== kustomization.yaml\nresources:\n{comments}- r.yaml\n== r.yaml\nkind: A\nmetadata: {{name: a}}\nz: |\n  word");
+    assert_eq!(printed(&unpack(&files), Options::default()).await, "kind: A\nmetadata:\n  name: a\nz: word\n");
 }
 
-#[test]
-fn values_go_from_one_resource_to_others() {
-    let mut found = resources(
-        "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: data}, \
-         data: {url: 'http://host:1/x'}}",
-    );
-    let replacements = "- source: {kind: Service, fieldPath: spec.ports.0.port}\n  targets:\n  - select: {kind: ConfigMap}\n    fieldPaths: \
-                        [metadata.annotations.port]\n    options: {create: true}\n- source: {kind: Service}\n  targets:\n  - select: {kind: ConfigMap}\n    \
-                        fieldPaths: [data.url]\n    options: {delimiter: /, index: 2}\n";
-    let replacements: Vec<Replacement> = serde_json::from_value(values(replacements.as_bytes(), Yaml::New).remove(0).unwrap()).unwrap();
-    replacements.iter().try_for_each(|replacement| replacements::apply(replacement, &mut found)).unwrap();
-    assert_eq!(found[1].object["metadata"]["annotations"]["port"], "80");
-    assert_eq!(found[1].object["data"]["url"], "http://web/x");
+#[tokio::test]
+async fn errors_name_their_cause() {
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {}}";
+    let mover = "{apiVersion: builtin, kind: NamespaceTransformer, metadata: {name: a, namespace: b}}";
+    for (overlay, expected) in [
+        ("foo: bar", "invalid Kustomization: json: unknown field \"foo\""),
+        ("images: [{name: a, newTag: 1.10}]", "images[0].newTag: invalid type"),
+        ("bases: [base]", "already registered id: Pod.v1.[noGrp]/p.[noNs]"),
+        ("bases: [.]", "cycle detected"),
+        ("components: [base]", "expected kind 'Component'"),
+        ("helmCharts: [{name: x}]", "must specify --enable-helm"),
+        ("crds: [base/r.yaml]", "list CRD manifests under resources"),
+        ("transformers: [base]", "unable to load external plugin 'Pod'"),
+        (&format!("validators: ['{mover}']"), "validator shouldn't modify"),
+        (&format!("configurations: ['{TESTDATA}/over.yaml']"), "is not in or below"),
+        ("vars: [{name: A, objref: {kind: Pod, version: v1, name: q}}]", "var 'A' cannot be mapped"),
+        ("patches: [{patch: '{apiVersion: v1, kind: Pod, metadata: {name: q}}'}]", "no matches for Id Pod.v1.[noGrp]/q.[noNs]"),
+        ("patches: [{target: {}, patch: 'spec: [a]'}]", "spec: wrong node kind"),
+        ("patches: [{target: {}, patch: '[{op: add, path: /metadata, value: 1}]'}]\nnamespace: a", "must be mappings"),
+    ] {
+        let error = format!("{:#}", built("", pod, overlay).await.unwrap_err());
+        assert!(error.contains(expected), "{overlay}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn remote_bases_are_fetched_and_confined() {
+    let repository = unpack(&format!(
+        "== base/kustomization.yaml\nconfigMapGenerator: [{{name: c}}]\n\
+         == overlay/kustomization.yaml\nresources: [../base]\n\
+         == directory/kustomization.yaml\nresources: ['{TESTDATA}/base']\n\
+         == file/kustomization.yaml\nresources: ['{TESTDATA}/over.yaml']\n"
+    ));
+    for line in ["init", "add .", "commit -m one", "tag v1", "rm -r overlay", "commit -m two"] {
+        let mut git = std::process::Command::new("git");
+        git.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH")).current_dir(&repository);
+        let output = git.args(["-c", "user.name=test", "-c", "user.email=test@example.com"]).args(line.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    for (path, expected) in [
+        ("overlay?ref=v1", "name: my-c-6ct58987ht"),
+        ("overlay?", "not a valid directory"),
+        ("base?ref=--dry-run", "git fetch of"),
+        ("..?", "outside the cloned repository"),
+        ("directory?", "outside the cloned repository"),
+        ("file?", "is not in or below"),
+    ] {
+        let url = format!("file://{}//{path}&timeout=10m", repository.path().display());
+        let overlay = unpack(&format!("== kustomization.yaml\nnamePrefix: my-\nresources: ['{url}']"));
+        let output = printed(&overlay, Options { is_unrestricted: true, helm: None }).await;
+        assert!(output.contains(expected), "{path}: {output}");
+    }
+}
+
+#[tokio::test]
+async fn helm_gets_merged_values_and_the_namespace() {
+    for (mode, values) in [("override", json!({"a": 2, "b": 1})), ("merge", json!({"a": 1, "b": 1})), ("replace", json!({"a": 2}))] {
+        let directory = unpack(&format!(
+            "== kustomization.yaml\nnamespace: ns\nresources: [base]\n== base/charts/app/values.yaml\nv: {{a: 1, b: 1}}\n\
+             == base/kustomization.yaml\n\
+             helmCharts: [{{name: app, releaseName: --flag, includeCRDs: true, valuesMerge: {mode}, valuesInline: {{v: {{a: 2}}}}}}]"
+        ));
+        let helm = Some(Helm { command: format!("{TESTDATA}/fake-helm"), ..Helm::default() });
+        let object = build(directory.path().to_str().unwrap(), Options { helm, ..Options::default() }).await.unwrap().remove(0).object;
+        let arguments = object["arguments"].as_str().unwrap();
+        assert!(arguments.starts_with("template --namespace=ns --include-crds ") && arguments.contains(" -- --flag /"), "{arguments}");
+        assert_eq!((&object["v"], &object["metadata"]), (&values, &json!({"name": "chart"})));
+    }
 }
 
 /// What an overlay makes of a base with these objects, by their names.
@@ -77,8 +125,8 @@ async fn built(base: &str, objects: &str, overlay: &str) -> Result<Value> {
     write("base/r.yaml", format!("---\n{}", objects.replace('\n', "\n---\n")));
     write("base/kustomization.yaml", format!("resources: [r.yaml]\n{base}"));
     write("kustomization.yaml", format!("resources: [base]\n{overlay}"));
-    let objects = build(folder.path().to_str().unwrap(), &Options::default()).await?;
-    Ok(objects.into_iter().map(|object| (object["metadata"]["name"].as_str().unwrap().to_owned(), object)).collect())
+    let resources = build(folder.path().to_str().unwrap(), Options::default()).await?;
+    Ok(resources.into_iter().map(|resource| (resource.id().name.to_owned(), resource.object)).collect())
 }
 
 /// The values are those of upstream's kustomize.
@@ -143,7 +191,7 @@ async fn overlays_have_upstreams_values() {
         ),
     ] {
         let found = built(base, objects, overlay).await.unwrap();
-        assert_eq!(found.pointer(path), Some(&values(wanted.as_bytes(), Yaml::New).remove(0).unwrap()), "{overlay}: {found}");
+        assert_eq!(found.pointer(path), Some(&parse::one(wanted.as_bytes()).unwrap()), "{overlay}: {found}");
     }
     let twice = format!("{map}\n{}", map.replace("name: c", "name: c, namespace: a"));
     let error = built("", &twice, "namespace: b").await.unwrap_err().to_string();

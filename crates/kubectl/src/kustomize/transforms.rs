@@ -1,246 +1,215 @@
-//! What a kustomization does to all its resources: namespace, names, labels, annotations, images, replicas.
+//! The transformers that set one thing in many resources: namespace, name affixes, labels, annotations, replicas and images.
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use regex::Regex;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 
-use super::fields::{FieldSpec, Image, Labels, Replicas};
-use super::resource::{Resource, visit};
+use super::config::FieldSpec;
+use super::fields::{Image, Replicas, Selector};
+use super::loader::Loader;
+use super::resource::{self, Gvk, Resource, is_scalar, or, string, text};
+use super::select::Matcher;
+use super::{generators, paths};
 
-/// Kinds whose names are not the user's to choose.
-const FIXED_NAMES: &[&str] = &["APIService", "CustomResourceDefinition", "Namespace"];
-const SCALED: &[&str] = &["Deployment", "StatefulSet", "ReplicaSet", "ReplicationController"];
-/// Where pods are described.
-const TEMPLATES: &[(&str, &str)] = &[
-    ("CronJob", "spec/jobTemplate"),
-    ("CronJob", "spec/jobTemplate/spec/template"),
-    ("DaemonSet", "spec/template"),
-    ("Deployment", "spec/template"),
-    ("Job", "spec/template"),
-    ("ReplicaSet", "spec/template"),
-    ("ReplicationController", "spec/template"),
-    ("StatefulSet", "spec/template"),
-];
-/// Where pods are selected, and whether a selector is made where there is none.
-const SELECTORS: &[(&str, &str, bool)] = &[
-    ("CronJob", "spec/jobTemplate/spec/selector/matchLabels", false),
-    ("DaemonSet", "spec/selector/matchLabels", true),
-    ("Deployment", "spec/selector/matchLabels", true),
-    ("Job", "spec/selector/matchLabels", false),
-    ("NetworkPolicy", "spec/egress/to/podSelector/matchLabels", false),
-    ("NetworkPolicy", "spec/ingress/from/podSelector/matchLabels", false),
-    ("NetworkPolicy", "spec/podSelector/matchLabels", false),
-    ("PodDisruptionBudget", "spec/selector/matchLabels", false),
-    ("ReplicaSet", "spec/selector/matchLabels", true),
-    ("ReplicationController", "spec/selector", true),
-    ("Service", "spec/selector", true),
-    ("StatefulSet", "spec/selector/matchLabels", true),
-];
-/// Below a pod's spec, in Deployments and StatefulSets.
-const AFFINITIES: &[&str] = &[
-    "affinity/podAffinity/preferredDuringSchedulingIgnoredDuringExecution/podAffinityTerm/labelSelector/matchLabels",
-    "affinity/podAffinity/requiredDuringSchedulingIgnoredDuringExecution/labelSelector/matchLabels",
-    "affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution/podAffinityTerm/labelSelector/matchLabels",
-    "affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution/labelSelector/matchLabels",
-    "topologySpreadConstraints/labelSelector/matchLabels",
-];
-
-pub fn namespace(resources: &mut [Resource], namespace: &str) -> Result<()> {
-    for resource in resources.iter_mut() {
-        match resource.kind() {
-            "Namespace" => resource.object["metadata"]["name"] = namespace.into(),
-            _ if resource.is_namespaced() => resource.object["metadata"]["namespace"] = namespace.into(),
-            "APIService" => visit(&mut resource.object, "spec/service", false, &mut |service| {
-                if service.is_object() {
-                    service["namespace"] = namespace.into();
-                }
-            }),
-            "CustomResourceDefinition" => {
-                visit(&mut resource.object, "spec/conversion/webhook/clientConfig/service/namespace", false, &mut |place| {
-                    *place = namespace.into()
-                });
-            }
-            _ => {}
-        }
-        if matches!(resource.kind(), "RoleBinding" | "ClusterRoleBinding") {
-            // Each namespace has a service account of this name; others are found by their resources.
-            visit(&mut resource.object, "subjects", false, &mut |subject| {
-                if subject["kind"] == "ServiceAccount" && subject["name"] == "default" {
-                    subject["namespace"] = namespace.into();
-                }
-            });
-        }
-        resource.note();
-    }
-    // Of two with one name, the cluster would only keep the last.
-    match resources.iter().enumerate().find(|(at, resource)| resources[..*at].iter().any(|known| known.is(resource))) {
-        Some((_, resource)) => Err(anyhow!("namespace transformation produces ID conflict: {}", resource.id())),
-        None => Ok(()),
-    }
+fn set_scalar(field: &mut Value, value: impl Into<Value>) -> Result<()> {
+    ensure!(is_scalar(field), "expected a scalar");
+    *field = value.into();
+    Ok(())
 }
 
-pub fn affixes(resources: &mut [Resource], prefix: &str, suffix: &str) {
-    for resource in resources.iter_mut().filter(|resource| !FIXED_NAMES.contains(&resource.kind())) {
-        resource.rename(format!("{prefix}{}{suffix}", resource.name()));
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NamespaceOptions {
+    unset_only: bool,
+    set_role_binding_subjects: Subjects,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Subjects {
+    /// The others follow their ServiceAccount, as name references.
+    #[default]
+    DefaultOnly,
+    AllServiceAccounts,
+    None,
+}
+
+pub fn namespace(resources: &mut [Resource], namespace: &str, options: &NamespaceOptions, specs: &[FieldSpec]) -> Result<()> {
+    // A chart gets the namespace as a parameter, and decides for itself where to use it.
+    for resource in resources.iter_mut().filter(|resource| !resource.is_from_chart && !namespace.is_empty()) {
+        resource.remember_id();
+        move_to(resource, namespace, options, specs)?;
     }
+    resource::duplicate(resources).map_or(Ok(()), |id| Err(anyhow!("namespace transformation produces ID conflict: {id}")))
 }
 
-/// The resource's kind for the tables above; none where another group only has a kind of that name. Upstream does not look so closely at the others.
-fn listed_kind(resource: &Resource) -> String {
-    let group = match resource.kind() {
-        "StatefulSet" => "apps",
-        "Job" | "CronJob" => "batch",
-        "NetworkPolicy" => "networking.k8s.io",
-        "PodDisruptionBudget" => "policy",
-        _ => resource.group(),
-    };
-    if group == resource.group() { resource.kind().to_owned() } else { String::new() }
-}
-
-fn add(map: &mut Value, pairs: &BTreeMap<String, String>) {
-    if !map.is_object() {
-        *map = json!({});
+fn move_to(resource: &mut Resource, namespace: &str, options: &NamespaceOptions, specs: &[FieldSpec]) -> Result<()> {
+    let mut set = |field: &mut Value| if options.unset_only && !text(field).is_empty() { Ok(()) } else { set_scalar(field, namespace) };
+    let is_binding = |kind: &str| matches!(kind, "RoleBinding" | "ClusterRoleBinding");
+    if !resource.id().is_cluster_scoped {
+        set(&mut resource.object["metadata"]["namespace"])?;
     }
-    pairs.iter().for_each(|(key, value)| map[key] = value.clone().into());
-}
-
-pub fn labels(resources: &mut [Resource], labels: &Labels) {
-    let pairs = &labels.pairs;
-    let mut set = |map: &mut Value| add(map, pairs);
-    for resource in resources {
-        let kind = listed_kind(resource);
-        let fields: Vec<_> = labels.fields.iter().filter(|field| is_for(field, resource.text("apiVersion"), resource.kind())).collect();
-        let object = &mut resource.object;
-        visit(object, "metadata/labels", true, &mut set);
-        if labels.include_selectors || labels.include_templates {
-            for (_, path) in TEMPLATES.iter().filter(|(known, _)| *known == kind) {
-                visit(object, &format!("{path}/metadata/labels"), true, &mut set);
-            }
-            if kind == "StatefulSet" {
-                visit(object, "spec/volumeClaimTemplates", false, &mut |claim| visit(claim, "metadata/labels", true, &mut set));
-            }
-        }
-        if labels.include_selectors {
-            for (_, path, create) in SELECTORS.iter().filter(|(known, ..)| *known == kind) {
-                visit(object, path, *create, &mut set);
-            }
-            if matches!(kind.as_str(), "Deployment" | "StatefulSet") {
-                AFFINITIES.iter().for_each(|path| visit(object, &format!("spec/template/spec/{path}"), false, &mut set));
-            }
-        }
-        for FieldSpec { path, create, .. } in fields {
-            visit(object, path, *create, &mut set);
-        }
+    if is_binding(resource.id().gvk.kind) {
+        let is_selected = |subject: &&mut Value| match options.set_role_binding_subjects {
+            Subjects::DefaultOnly => subject["name"] == "default",
+            Subjects::AllServiceAccounts => subject["kind"] == "ServiceAccount",
+            Subjects::None => false,
+        };
+        let subjects = resource.object.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten();
+        subjects.filter(is_selected).try_for_each(|subject| set(&mut subject["namespace"]))?;
     }
+    specs.iter().try_for_each(|spec| match spec.path.as_str() {
+        "metadata/namespace" => Ok(()),
+        "metadata/name" if resource.object["apiVersion"] != "v1" => Ok(()),
+        "subjects/namespace" if is_binding(&spec.kind) => Ok(()),
+        _ => spec.set(resource, &mut set),
+    })
 }
 
-fn is_for(field: &FieldSpec, api_version: &str, kind: &str) -> bool {
-    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let fits = |wanted: &str, known: &str| wanted.is_empty() || wanted == known;
-    fits(&field.group, group) && fits(&field.version, version) && fits(&field.kind, kind)
-}
-
-pub fn annotations(resources: &mut [Resource], pairs: &BTreeMap<String, String>) {
-    for resource in resources {
-        let kind = if resource.kind() == "StatefulSet" { "StatefulSet".to_owned() } else { listed_kind(resource) };
-        visit(&mut resource.object, "metadata/annotations", true, &mut |map| add(map, pairs));
-        for (_, path) in TEMPLATES.iter().filter(|(known, _)| *known == kind) {
-            visit(&mut resource.object, &format!("{path}/metadata/annotations"), true, &mut |map| add(map, pairs));
-        }
-    }
-}
-
-pub fn replicas(resources: &mut [Resource], replicas: &Replicas) -> Result<()> {
-    let is_named =
-        |resource: &&mut Resource| SCALED.contains(&resource.kind()) && resource.names.iter().any(|(_, name)| *name == replicas.name);
-    let mut is_found = false;
-    for resource in resources.iter_mut().filter(is_named) {
-        visit(&mut resource.object, "spec/replicas", true, &mut |count| *count = replicas.count.into());
-        is_found = true;
-    }
-    if is_found {
+pub fn affixes(resource: &mut Resource, prefix: &str, suffix: &str, specs: &[FieldSpec]) -> Result<()> {
+    let Gvk { group, kind, .. } = resource.original_id().gvk;
+    if matches!((group, kind), (_, "CustomResourceDefinition" | "Namespace") | ("apiregistration.k8s.io", "APIService")) {
         return Ok(());
     }
-    let kinds: Vec<String> = SCALED.iter().map(|kind| format!("{kind}.[noVer].[noGrp]")).collect();
-    Err(anyhow!("resource with name {} does not match a config with the following GVK [{}]", replicas.name, kinds.join(" ")))
+    for spec in specs {
+        if spec.path == "metadata/name" && spec.gvk().selects(resource.id().gvk) {
+            resource.remember_id();
+            resource.history.prefixes.extend((!prefix.is_empty()).then(|| prefix.to_owned()));
+            resource.history.suffixes.extend((!suffix.is_empty()).then(|| suffix.to_owned()));
+        }
+        spec.set(resource, &mut |field| set_scalar(field, format!("{prefix}{}{suffix}", text(field))))?;
+    }
+    Ok(())
 }
 
-/// Changes the image wherever containers are described, in custom resources too.
-pub fn images(resources: &mut [Resource], image: &Image) {
-    let Some(pattern) = pattern(image) else { return };
-    let mut change = |known: &mut Value| {
-        if let Some(text) = known.as_str().filter(|text| pattern.is_match(text)) {
-            *known = changed(text, image).into();
-        }
-    };
-    for resource in resources.iter_mut().filter(|resource| resource.kind() != "CustomResourceDefinition") {
-        containers(&mut resource.object, &mut change);
-        for path in ["spec/volumes/image/reference", "spec/template/spec/volumes/image/reference"] {
-            visit(&mut resource.object, path, false, &mut change);
-        }
+pub fn append_hashes(resources: &mut [Resource]) {
+    for resource in resources.iter_mut().filter(|resource| resource.is_hashed) {
+        resource.remember_id();
+        resource.object["metadata"]["name"] = format!("{}-{}", resource.id().name, generators::hash_of(&resource.object)).into();
     }
 }
 
-/// The name is a regular expression, which may have a tag as well.
-fn pattern(image: &Image) -> Option<Regex> {
-    Regex::new(&format!("^(?:{})(:[^/@]*)?(@.*)?$", image.name)).ok()
+pub fn entries(resource: &mut Resource, entries: &BTreeMap<String, String>, specs: &[FieldSpec]) -> Result<()> {
+    let mut add = |map: &mut Value| {
+        ensure!(map.is_object() || map.is_null(), "expected a mapping");
+        entries.iter().for_each(|(key, value)| map[key] = value.as_str().into());
+        Ok(())
+    };
+    specs.iter().filter(|_| !entries.is_empty()).try_for_each(|spec| spec.set(resource, &mut add))
 }
 
-fn containers(value: &mut Value, change: &mut dyn FnMut(&mut Value)) {
-    match value {
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                if matches!(key.as_str(), "containers" | "initContainers") && value.is_array() {
-                    visit(value, "image", false, change);
-                }
-                containers(value, change);
+pub fn replicas(resources: &mut [Resource], Replicas { name, count }: &Replicas, specs: &[FieldSpec]) -> Result<()> {
+    let mut is_found = false;
+    for spec in specs {
+        for resource in resources.iter_mut().filter(|resource| resource.ids().any(|id| id.name == name && spec.gvk().selects(id.gvk))) {
+            is_found = true;
+            spec.set(resource, &mut |field| set_scalar(field, *count))?;
+        }
+    }
+    let kinds = || specs.iter().map(|spec| spec.gvk().to_string()).collect::<Vec<_>>().join(" ");
+    ensure!(is_found, "resource with name {name} does not match a config with the following GVK [{}]", kinds());
+    Ok(())
+}
+
+pub fn images(resources: &mut [Resource], image: &Image, specs: &[FieldSpec]) -> Result<()> {
+    // Go takes the braces of a placeholder such as `${IMAGE}` literally.
+    let compile = |name: &str| Regex::new(&format!("^{name}(:[[:word:].{{}}-]*)?(@sha256:[[:word:].{{}}-]*)?$"));
+    let pattern = compile(&image.name).or_else(|_| compile(&image.name.replace('{', r"\{")));
+    let pattern = pattern.with_context(|| format!("invalid image name {:?}", image.name))?;
+    let update = |field: &mut Value| {
+        if field.as_str().is_some_and(|reference| pattern.is_match(reference)) {
+            *field = retagged(string(field), image).into();
+        }
+    };
+    for resource in resources.iter_mut().filter(|resource| resource.object["kind"] != "CustomResourceDefinition") {
+        container_images(&mut resource.object, &update);
+        for spec in specs {
+            // A second update would append `tagSuffix` twice.
+            let is_done = ["/containers/image", "/initContainers/image"].iter().any(|end| spec.path.replace("[]", "").ends_with(end));
+            if spec.gvk().selects(Gvk::of(&resource.object)) {
+                spec.update(resource, &mut |field| {
+                    if !is_done || image.tag_suffix.is_empty() {
+                        update(field);
+                    }
+                    Ok(())
+                })?;
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| containers(item, change)),
+    }
+    Ok(())
+}
+
+/// Lists of containers count at any depth, in any kind.
+fn container_images(value: &mut Value, update: &dyn Fn(&mut Value)) {
+    for name in ["containers", "initContainers"] {
+        value.get_mut(name).and_then(Value::as_array_mut).into_iter().flatten().filter_map(|one| one.get_mut("image")).for_each(update);
+    }
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(|child| container_images(child, update)),
+        Value::Array(items) => items.iter_mut().for_each(|child| container_images(child, update)),
         _ => {}
     }
 }
 
-/// The new reference for one to the image that is meant.
-fn changed(known: &str, image: &Image) -> String {
-    let (rest, digest) = known.split_once('@').map_or((known, ""), |(rest, digest)| (rest, digest));
-    // A colon before the last slash parts a host from its port.
-    let colon = rest.rfind(':').filter(|at| !rest[*at..].contains('/'));
-    let (name, tag) = colon.map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..]));
-    let name = if image.new_name.is_empty() { name } else { &image.new_name };
-    let (tag, digest) = match (image.new_tag.as_str(), image.digest.as_str()) {
-        ("", "") if image.tag_suffix.is_empty() => (tag.to_owned(), digest),
-        ("", "") => (format!("{tag}{}", image.tag_suffix), ""),
-        (tag, digest) => (tag.to_owned(), digest),
+fn retagged(reference: &str, image: &Image) -> String {
+    let (tagged, digest) = reference.split_once('@').unwrap_or((reference, ""));
+    let (name, tag) = tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((tagged, ""));
+    let (tag, digest) = match (image.new_tag.as_str(), image.digest.as_str(), image.tag_suffix.as_str()) {
+        ("", "", "") => (tag.to_owned(), digest),
+        ("", "", suffix) => (format!("{tag}{suffix}"), ""),
+        (tag, digest, _) => (tag.to_owned(), digest),
     };
-    let with = |mark: &str, text: &str| if text.is_empty() { String::new() } else { format!("{mark}{text}") };
-    format!("{name}{}{}", with(":", &tag), with("@", digest))
+    let part = |separator: char, text: &str| if text.is_empty() { String::new() } else { format!("{separator}{text}") };
+    format!("{}{}{}", or(&image.new_name, name), part(':', &tag), part('@', digest))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Writes a value, by default the directory's name, into fields or into the file paths that they contain.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ValueAdd {
+    value: String,
+    targets: Vec<ValueTarget>,
+    target_file_path: Option<String>,
+}
 
-    #[test]
-    fn references_to_images() {
-        let image = |new_name: &str, new_tag: &str, digest: &str| Image {
-            name: "h:5000/a".into(),
-            new_name: new_name.into(),
-            new_tag: new_tag.into(),
-            digest: digest.into(),
-            ..Image::default()
-        };
-        for (known, image, wanted) in [
-            ("h:5000/a:1", image("", "2", ""), Some("h:5000/a:2")),
-            ("h:5000/a", image("b", "", ""), Some("b")),
-            ("h:5000/a:1@sha256:0", image("b", "", ""), Some("b:1@sha256:0")),
-            ("h:5000/a:1", image("", "", "sha256:1"), Some("h:5000/a@sha256:1")),
-            ("h:5000/a@sha256:1", image("", "2", ""), Some("h:5000/a:2")),
-            ("h:5000/ab", image("b", "", ""), None),
-        ] {
-            assert_eq!(pattern(&image).unwrap().is_match(known).then(|| changed(known, &image)).as_deref(), wanted, "{known}");
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ValueTarget {
+    selector: Selector,
+    field_path: String,
+    /// Counted from 1; 0 replaces the whole field.
+    file_path_position: usize,
+}
+
+impl ValueAdd {
+    pub fn run(&self, resources: &mut [Resource], loader: &Loader<'_>) -> Result<()> {
+        let directory = loader.root.file_name().unwrap_or_default().to_string_lossy();
+        let value = or(self.value.trim(), &directory);
+        let file = self.target_file_path.as_ref().map(|path| loader.value(path)).transpose()?;
+        let more: Self = yaml::ignoring_unknown(&file.unwrap_or_default())?;
+        ensure!(!self.targets.is_empty() || !more.targets.is_empty(), "must specify at least one target");
+        for target in self.targets.iter().chain(&more.targets) {
+            let matcher = Matcher::new(&target.selector)?;
+            resources.iter_mut().filter(|one| matcher.is_patch_target(one)).try_for_each(|one| target.write(one, value))?;
         }
+        Ok(())
+    }
+}
+
+impl ValueTarget {
+    fn write(&self, resource: &mut Resource, value: &str) -> Result<()> {
+        if self.field_path == "metadata/namespace" {
+            return move_to(resource, value, &NamespaceOptions::default(), &[]);
+        }
+        paths::visit(&mut resource.object, &paths::split(&self.field_path, '/'), true, &mut |field| {
+            let (old, Some(index)) = (text(field), self.file_path_position.checked_sub(1)) else { return set_scalar(field, value) };
+            let mut segments: Vec<&str> = old.split('/').filter(|segment| !segment.is_empty()).collect();
+            segments.insert(index.min(segments.len()), value);
+            set_scalar(field, format!("{}{}", if old.starts_with('/') { "/" } else { "" }, segments.join("/")))
+        })?;
+        resource.check_shape()
     }
 }

@@ -23,11 +23,9 @@ fn documents(lines: &[&str]) -> Result<Vec<(Range<usize>, Value)>, Located> {
     let (mut documents, mut start) = (Vec::new(), 0);
     for part in lines.split(|line| is_separator(line)) {
         if !part.iter().all(|line| is_blank(line)) {
-            // Padding makes the parser's line numbers those of the file. Its excerpt is dropped: the file may hold a token.
-            let value = yaml::value(&("\n".repeat(start) + &part.join("\n") + "\n")).map_err(|error| {
-                let line = error.location().and_then(|at| usize::try_from(at.line()).ok()).unwrap_or(start + 1);
-                (line, Problem::Syntax(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()))
-            })?;
+            // Padding makes the parser's line numbers those of the file.
+            let value = yaml::value(&("\n".repeat(start) + &part.join("\n") + "\n"))
+                .map_err(|error| (error.line.min(start + part.len()), Problem::Syntax(error.problem.to_string())))?;
             documents.push((start..start + part.len(), value));
         }
         start += part.len() + 1;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
-use kubectl::parse::{Yaml, values};
+use kubectl::parse::values;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -88,7 +88,7 @@ impl File {
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<(Id, Value)>> {
-    let documents = values(bytes, Yaml::Old);
+    let documents = values(bytes);
     // A failed download or a full disk leaves an empty file, which must not uninstall anything.
     ensure!(!documents.is_empty(), "the file is empty; to delete its objects, write `{{kind: List, items: []}}` to it");
     let mut objects = Vec::new();

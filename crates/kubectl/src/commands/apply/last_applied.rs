@@ -13,7 +13,7 @@ use crate::flags::Flag;
 use crate::last_applied as annotation;
 use crate::objects::{self, ALL, SELECTOR, Wanted};
 use crate::output::{self, say, write, yaml};
-use crate::parse::{self, Yaml};
+use crate::parse;
 
 pub static VIEW: Command = Command {
     name: "view-last-applied",
@@ -69,7 +69,7 @@ async fn view(call: Call) -> Result<()> {
     for (item, text) in texts {
         let text = match given.text("output") {
             "json" => serde_json::from_str(text).map(|_: IgnoredAny| indented(text)).map_err(|error| error.to_string()),
-            "yaml" => parse::one(text.as_bytes(), Yaml::Old).map(|value| yaml::text(&value)),
+            "yaml" => parse::one(text.as_bytes()).map(|value| yaml::text(&value)),
             other => return Err(call.misuse(format!("Unexpected -o output mode: {other}, the flag 'output' must be one of yaml|json"))),
         };
         write(&text.map_err(|error| anyhow!("last-applied-configuration annotation of {}: {error}", item.quoted()))?);

@@ -1,5 +1,6 @@
 //! `kubectl apply`.
 
+mod applyset;
 mod last_applied;
 pub mod patcher;
 pub mod prune;
@@ -7,11 +8,10 @@ pub mod server_side;
 
 pub use last_applied::note;
 
-use std::collections::BTreeSet;
-
 use anyhow::{Result, anyhow};
 use serde_json::Value;
 
+use self::applyset::ApplySet;
 use self::patcher::{Force, Patcher};
 use super::delete;
 use crate::changes::{DRY_RUN, DryRun, RECORD, VALIDATE, Writer, manager, record, report, validation};
@@ -53,9 +53,13 @@ pub static APPLY: Command = Command {
             RECORD,
             VALIDATE,
             Flag::switch("all", "With --prune: all objects that were applied, whatever their labels"),
+            Flag::text(
+                "applyset",
+                "With --prune: the object that tracks what was applied, as [RESOURCE[.GROUP]/]NAME; a Secret by default",
+            ),
             Flag::switch("openapi-patch", "Ignored: patches are calculated from built-in schemas").default("true"),
             Flag::switch("overwrite", "Overwrite conflicting live values with those in the file").default("true"),
-            Flag::switch("prune", "Delete objects that were applied before and are in no file now. With -l or --all"),
+            Flag::switch("prune", "Delete objects that were applied before and are in no file now. With -l, --all or --applyset"),
             Flag::text("subresource", "With --server-side: the subresource to apply"),
             Flag::switch("wait", "With --force: wait until a deleted object is gone"),
         ],
@@ -82,16 +86,20 @@ async fn run(call: Call) -> Result<()> {
     let cascade = delete::cascade(given)?;
     let session = call.session().await?;
     let writer = Writer { session, dry_run, manager: manager_of(given), validation, subresource: given.text("subresource") };
-    let kinds = if given.on("prune") { prune::kinds(session, given.list("prune-allowlist")).await? } else { Vec::new() };
+    let mut set = ApplySet::load(given, writer).await?;
+    let kinds = if given.on("prune") && set.is_none() { prune::kinds(session, given.list("prune-allowlist")).await? } else { Vec::new() };
     let force = Force { cascade, grace: given.number("grace-period"), timeout: given.time("timeout") };
     let patcher = Patcher { writer, overwrites: given.on("overwrite"), is_locked: false, force: given.on("force").then_some(force) };
     let strictness = if validation == "Ignore" { Strictness::Plain } else { Strictness::Validated };
 
-    let picked = selected_from_files(&call, strictness, given.text("selector")).await?;
+    let mut picked = selected_from_files(&call, strictness, given.text("selector")).await?;
     if picked.items.is_empty() && picked.errors.is_empty() {
         return Err(anyhow!("no objects passed to apply"));
     }
     let prints_objects = output::format(given)?.is_some_and(|format| !matches!(format, Format::Name));
+    if let Some(set) = &mut set {
+        set.enroll(&mut picked.items).await?;
+    }
     // What is wrong with files counts as one failure.
     let (mut errors, mut applied) = (Vec::from_iter(together(picked.errors).err()), Vec::new());
     for mut item in picked.items {
@@ -127,8 +135,13 @@ async fn run(call: Call) -> Result<()> {
             typed::print(given, &typed::list(objects), "", dry_run)?;
         }
     }
-    if given.on("prune") {
-        delete_leftovers(&call, &writer, &kinds, &namespaces, &uids, force).await?;
+    if let Some(set) = set {
+        delete_leftovers(&call, &writer, set.leftovers(&uids).await?, force).await?;
+        set.commit().await?;
+    } else if given.on("prune") {
+        prune::warn(session, given.list("prune-allowlist"));
+        delete_leftovers(&call, &writer, prune::leftovers(session, &kinds, &namespaces, given.text("selector"), &uids).await?, force)
+            .await?;
     }
     Ok(())
 }
@@ -136,6 +149,7 @@ async fn run(call: Call) -> Result<()> {
 /// Flags that do not go together.
 fn check(given: &Given, dry_run: DryRun) -> Result<()> {
     let (server_side, all, selector) = (given.on("server-side"), given.on("all"), given.text("selector"));
+    let prunes_by_selector = given.on("prune") && given.some("applyset").is_none();
     Err(anyhow!(if given.on("force-conflicts") && !server_side {
         "--force-conflicts only works with --server-side"
     } else if dry_run == DryRun::Client && server_side {
@@ -146,10 +160,10 @@ fn check(given: &Given, dry_run: DryRun) -> Result<()> {
         "--dry-run=server cannot be used with --force"
     } else if all && !selector.is_empty() {
         "cannot set --all and --selector at the same time"
-    } else if given.on("prune") && !all && selector.is_empty() {
+    } else if prunes_by_selector && !all && selector.is_empty() {
         "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all flag. If you did not mean to prune all \
          resources, specify a label selector"
-    } else if given.on("prune") && server_side {
+    } else if prunes_by_selector && server_side {
         "--prune is in alpha and doesn't currently work on objects created by server-side apply"
     } else if !given.text("subresource").is_empty() && !server_side {
         "--subresource can only be specified for --server-side"
@@ -203,17 +217,18 @@ async fn one(patcher: &Patcher<'_>, item: &mut Item) -> Result<&'static str> {
 async fn delete_leftovers(
     call: &Call,
     writer: &Writer<'_>,
-    kinds: &[crate::resources::Resource],
-    namespaces: &BTreeSet<String>,
-    uids: &BTreeSet<String>,
+    leftovers: Vec<(crate::resources::Resource, Value)>,
     force: Force,
 ) -> Result<()> {
-    prune::warn(writer.session, call.given.list("prune-allowlist"));
-    for (kind, object) in prune::leftovers(writer.session, kinds, namespaces, call.given.text("selector"), uids).await? {
+    for (kind, object) in leftovers {
         let text = |name: &str| object["metadata"][name].as_str().unwrap_or_default();
         if writer.dry_run != DryRun::Client {
             let grace = Some(force.grace).filter(|grace| *grace >= 0);
-            writer.delete(&kind, text("namespace"), text("name"), grace, force.cascade).await?;
+            match writer.delete(&kind, text("namespace"), text("name"), grace, force.cascade).await {
+                // It may have gone with an owner or a definition that was pruned first.
+                Err(error) if !is_not_found(&error) => return Err(error),
+                _ => {}
+            }
         }
         report(&call.given, &object, "pruned", writer.dry_run)?;
     }

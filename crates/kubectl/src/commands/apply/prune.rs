@@ -69,6 +69,19 @@ pub async fn leftovers(
     selector: &str,
     applied: &BTreeSet<String>,
 ) -> Result<Vec<(Resource, Value)>> {
+    let mut found = unapplied(session, kinds, namespaces, selector, applied).await?;
+    found.retain(|(_, object)| last_applied::text(object).is_some());
+    Ok(found)
+}
+
+/// The objects that match the selector and have none of the UIDs.
+pub async fn unapplied(
+    session: &Session,
+    kinds: &[Resource],
+    namespaces: &BTreeSet<String>,
+    selector: &str,
+    applied: &BTreeSet<String>,
+) -> Result<Vec<(Resource, Value)>> {
     let query = if selector.is_empty() { String::new() } else { format!("?labelSelector={}", encoded(selector)) };
     let in_namespaces =
         namespaces.iter().flat_map(|namespace| kinds.iter().filter(|kind| kind.is_namespaced).map(move |kind| (kind, namespace.as_str())));
@@ -78,7 +91,7 @@ pub async fn leftovers(
         let mut list = session.get(&format!("{}{query}", kind.path(namespace))).await?;
         for mut object in list["items"].as_array_mut().map(std::mem::take).unwrap_or_default() {
             let is_kept = object["metadata"]["uid"].as_str().is_some_and(|uid| applied.contains(uid));
-            if last_applied::text(&object).is_some() && !is_kept {
+            if !is_kept {
                 object["apiVersion"] = kind.api_version().into();
                 object["kind"] = kind.kind.clone().into();
                 found.push((kind.clone(), object));

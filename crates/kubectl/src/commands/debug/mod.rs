@@ -15,7 +15,7 @@ use crate::failure::together;
 use crate::fields::Fields;
 use crate::flags::{Flag, Given};
 use crate::output::{self, say};
-use crate::parse::{self, Yaml};
+use crate::parse;
 use crate::session::Session;
 use crate::{changes, files};
 
@@ -132,7 +132,7 @@ fn check(given: &Given, names: &[String], command: &[String]) -> Result<()> {
 fn custom(path: &str) -> Result<Value> {
     let text = std::fs::read(path)
         .map_err(|error| anyhow!("must pass a container spec json file for custom profile: {}", output::open_error(path, &error)))?;
-    let container = parse::one(&text, Yaml::Old).map_err(|error| anyhow!("{path} does not contain a valid container spec: {error}"))?;
+    let container = parse::one(&text).map_err(|error| anyhow!("{path} does not contain a valid container spec: {error}"))?;
     if ["name", "command", "image", "lifecycle", "volumeDevices"].iter().any(|field| container.has(field)) {
         return Err(anyhow!("name, command, image, lifecycle and volume devices are not modifiable via custom profile"));
     }

@@ -16,7 +16,7 @@ use crate::flags::Flag;
 use crate::last_applied;
 use crate::objects::{self, Item, Wanted, mapped};
 use crate::output::{self, Format, json, say, yaml};
-use crate::parse::{self, Yaml};
+use crate::parse;
 use crate::patches;
 use crate::typed;
 
@@ -205,7 +205,7 @@ impl Editing<'_> {
         if self.writer.validation == "Ignore" {
             return None;
         }
-        let value = match parse::one(without_comments(edited).as_bytes(), Yaml::Old) {
+        let value = match parse::one(without_comments(edited).as_bytes()) {
             Ok(value) if value.is_object() => value,
             Ok(_) => return Some("invalid object to validate".to_owned()),
             Err(error) => return Some(error),
@@ -322,7 +322,7 @@ fn preserved(file: Option<&Path>) {
 
 /// What counts of a text: comments and layout do not.
 fn meaning(text: &str) -> Result<Vec<Value>, String> {
-    let values: Result<Vec<Value>, String> = parse::values(text.as_bytes(), Yaml::Old).into_iter().collect();
+    let values: Result<Vec<Value>, String> = parse::values(text.as_bytes()).into_iter().collect();
     values.map_err(|_| without_comments(text))
 }
 
