@@ -39,7 +39,7 @@ help:
 	@echo "make arm64-test    cross-compile for arm64 and run the control plane under qemu-user"
 	@echo "make sim           run the datastore's deterministic simulation (SEEDS=1000; SEED=N traces one seed)"
 	@echo "make fuzz          fuzz each decoder (FUZZ_SECONDS=60)"
-	@echo "make bench         run the benchmarks"
+	@echo "make bench         run the benchmarks (BENCH=api runs only the comparison with upstream's API server)"
 	@echo "make spec          compare with upstream's OpenAPI document and fixtures (OXIKUBE_SPEC=DIR)"
 
 INSTALLED = $(or $(wildcard $(PREFIX)/bin/oxikube),$(BINARY))
@@ -165,8 +165,8 @@ fuzz:
 
 bench: build
 	@scripts/deps run test bench
-	cargo bench --quiet --package scheduler
-	scripts/with-kubectl cargo run --quiet --release --package testkit --bin bench -- --binary $(BINARY)
+	$(if $(BENCH),,cargo bench --quiet --package scheduler)
+	UPSTREAM="$(or $(UPSTREAM),$$(scripts/upstream))" scripts/with-kubectl cargo run --quiet --release --package testkit --bin bench -- --binary $(BINARY) $(BENCH)
 
 clean:
 	cargo clean

@@ -2,7 +2,7 @@
 //! by `crate::definitions`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use hashbrown::HashMap;
 use kinds::selecting::SelectableFields;
@@ -13,6 +13,8 @@ use crate::conversion::Converter;
 
 /// A row at run time.
 pub struct Resource {
+    /// Never reused, so a changed CRD does not find the encodings of its old schema.
+    pub id: u64,
     pub row: RowRef,
     /// `None` for kinds that are never stored (reviews).
     pub collection: Option<Arc<Collection>>,
@@ -29,7 +31,9 @@ pub struct Resource {
 
 impl Resource {
     pub fn new(row: RowRef, collection: Option<Arc<Collection>>) -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             collection,
             api_version: row.info().api_version(),
             list_kind: format!("{}List", row.info().kind),

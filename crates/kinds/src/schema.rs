@@ -173,14 +173,14 @@ fn structural_child<'s>(schema: &'s Value, name: &str) -> Option<(Schema<'s>, bo
 
 impl<'s> Keys<'s> {
     /// Each key's name with its value in an item: the item's own, else the schema's default.
-    pub fn values(self, item: &Value) -> impl Iterator<Item = (&'s str, Option<Value>)> {
+    pub fn values(self, item: &'s Value) -> impl Iterator<Item = (&'s str, Option<&'s Value>)> {
         let count = match self {
             Self::Built { names, .. } => names.len(),
             Self::Structural { names, .. } => names.len(),
         };
         (0..count).map(move |at| {
             let (name, default) = self.name_and_default(at);
-            (name, item.get(name).filter(|v| !v.is_null()).or(default).cloned())
+            (name, item.get(name).filter(|v| !v.is_null()).or(default))
         })
     }
 
@@ -218,7 +218,7 @@ mod tests {
             let Merge::Keyed(keys) = spec.child("ports").unwrap().0.merge() else { panic!("{root:?}: ports merge by key") };
             let item = json!({"port": 80});
             let values: Vec<_> = keys.values(&item).collect();
-            assert_eq!(values, [("port", Some(json!(80))), ("protocol", Some(json!("TCP")))]);
+            assert_eq!(values, [("port", Some(&json!(80))), ("protocol", Some(&json!("TCP")))]);
             assert!(matches!(spec.child("externalIPs").unwrap().0.merge(), Merge::Leaf));
             assert!(matches!(spec.child("selector").unwrap().0.merge(), Merge::Leaf));
             assert!(spec.child("bogus").is_none());

@@ -1,7 +1,7 @@
 //! The objects of one storage prefix with the recent history of their changes, which watches read by position. Must not know encodings of requests.
 
 use std::borrow::Borrow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,8 +13,9 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::encodings::{Encoding, EncodingKey};
 use super::entry::{Entry, FieldNames};
-use super::packed::Models;
+use super::packed::{Models, Packed};
 use super::wakes::Wakes;
 use crate::table::Resource;
 use crate::transport::negotiate::{Media, Shape};
@@ -166,6 +167,8 @@ pub struct Collection {
     changed: AtomicI64,
     wakes: Wakes,
     models: Models,
+    /// By `Encoding`.
+    encoding_models: [Models; Encoding::Cells as usize + 1],
 }
 
 impl Collection {
@@ -178,6 +181,7 @@ impl Collection {
             changed: AtomicI64::new(0),
             wakes: Wakes::default(),
             models: Models::default(),
+            encoding_models: Default::default(),
         }
     }
 
@@ -189,6 +193,11 @@ impl Collection {
     /// The same, of what it is going to keep.
     pub fn kept_entry(&self, key: &str, revision: i64, value: Bytes) -> Result<Entry, kinds::DecodeError> {
         Ok(self.entry(key, revision, value)?.packed(&self.models))
+    }
+
+    /// Keeps an encoding with its entry, if that is cached.
+    pub fn keep(&self, entry: &Entry, key: EncodingKey, bytes: Vec<u8>) -> Arc<Packed> {
+        entry.encodings.keep(key, bytes, |packed| self.encoding_models[key.0 as usize].pack(entry.name(), packed))
     }
 
     /// Replaces everything by what the store held at `revision`; running watches find their position gone.
@@ -244,6 +253,38 @@ impl Collection {
     /// Entries whose key begins with `prefix`, in order, from `start` on.
     pub fn list(&self, prefix: &str, start: &str, keep: impl FnMut(&Entry) -> bool, limit: usize) -> (Vec<Arc<Entry>>, bool) {
         self.state.read().list(prefix, start, keep, limit)
+    }
+
+    /// As `list`, at a revision that the cache has reached: later changes are undone from the history. If more entries match, the number is that of
+    /// all entries from the next match on, else 0. `None`: the history is too short, or lacks an unreadable object.
+    pub fn list_at(
+        &self,
+        revision: i64,
+        prefix: &str,
+        start: &str,
+        keep: impl Fn(&Entry) -> bool,
+        limit: usize,
+    ) -> Option<(Vec<Arc<Entry>>, usize)> {
+        let state = self.state.read();
+        (revision >= state.floor && state.broken.is_empty()).then_some(())?;
+        let (start, mut undone) = (start.max(prefix), BTreeMap::new());
+        let later = state.log.iter().rev().take_while(|event| event.revision() > revision);
+        for before in later.filter_map(|event| event.before.as_ref()) {
+            if before.revision <= revision && *before.key >= *start && before.key.starts_with(prefix) {
+                undone.insert(&before.key, before);
+            }
+        }
+        let mut current = state.range(prefix, start).filter(|entry| entry.revision <= revision).peekable();
+        let mut undone = undone.into_values().peekable();
+        let mut all =
+            std::iter::from_fn(|| undone.next_if(|old| current.peek().is_none_or(|next| old.key < next.key)).or_else(|| current.next()));
+        let page = all.by_ref().filter(|entry| keep(entry)).take(limit).cloned().collect();
+        Some((page, all.skip_while(|entry| !keep(entry)).count()))
+    }
+
+    /// How many entries `list` would find without a filter.
+    pub fn count(&self, prefix: &str, start: &str) -> usize {
+        self.state.read().range(prefix, start).count()
     }
 
     /// Why the first object cannot be read of those whose keys are asked for.
@@ -315,6 +356,7 @@ impl Collection {
         state.drop_frames(0);
         drop(state);
         self.models.trim();
+        self.encoding_models.iter().for_each(Models::trim);
         self.wakes.catch_up();
     }
 }
@@ -343,7 +385,10 @@ impl State {
             }
             Change::Broken(one) => return self.broken.push(one),
         };
-        self.bytes -= before.as_ref().map_or(0, |before| before.size());
+        if let Some(before) = &before {
+            self.bytes -= before.size();
+            before.encodings.disable();
+        }
         self.log.push_back(Arc::new(Event { kind, entry, before, frames: Mutex::default(), at }));
     }
 
@@ -368,11 +413,17 @@ impl State {
         }
     }
 
+    fn range(&self, prefix: &str, start: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
+        // An upper bound spares reading each key. '0' follows '/'.
+        debug_assert!(prefix.is_empty() || prefix.ends_with('/'));
+        let (start, end) = (start.max(prefix), prefix.strip_suffix('/').map(|namespace| format!("{namespace}0")));
+        let end = end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start)));
+        self.entries.range::<str, _>((Bound::Included(start), end)).map(|entry| &entry.0)
+    }
+
     fn list(&self, prefix: &str, start: &str, mut keep: impl FnMut(&Entry) -> bool, limit: usize) -> (Vec<Arc<Entry>>, bool) {
-        let from = if start < prefix { prefix } else { start };
-        let range = (Bound::Included(from), Bound::Unbounded);
         let mut found = Vec::new();
-        for entry in self.entries.range::<str, _>(range).map(|e| &e.0).take_while(|e| e.key.starts_with(prefix)) {
+        for entry in self.range(prefix, start) {
             if keep(entry) {
                 if found.len() == limit {
                     return (found, true);
@@ -511,6 +562,31 @@ mod tests {
         check([true, true, true, true, false]);
         (5..5 + CATCH_UP_EVERY as i64).for_each(|revision| put("q", "y", revision));
         check([true, true, true, true, true]);
+    }
+
+    #[tokio::test]
+    async fn past_revisions_are_listed_as_they_were() {
+        use rand::{Rng, SeedableRng};
+        let (collection, mut random, mut past) = (collection(), rand::rngs::StdRng::seed_from_u64(1), Vec::new());
+        let revisions = |entries: Vec<Arc<Entry>>| entries.iter().map(|entry| entry.revision).collect::<Vec<_>>();
+        let keep = |entry: &Entry| entry.revision % 3 != 0;
+        for revision in 1..400 {
+            let key = format!("{}/{}", ["a", "a-b", "a0"][random.random_range(0..3)], random.random_range(0..9));
+            match random.random_range(0..3) {
+                0 => collection.apply(vec![Change::Delete { key: key.as_str().into(), revision }]),
+                _ => put(&collection, &key, revision),
+            }
+            let (prefix, limit) = (["", "a/"][random.random_range(0..2)], random.random_range(1..9));
+            let page = collection.list("", &key, |entry| entry.key.starts_with(prefix) && keep(entry), limit);
+            past.push((revision, prefix, limit, page, collection.count(prefix, &key), key));
+        }
+        for (revision, prefix, limit, (page, more), count, start) in past {
+            let (found, rest) = collection.list_at(revision, prefix, &start, keep, limit).unwrap();
+            assert_eq!((revisions(found), rest > 0), (revisions(page), more));
+            assert_eq!(collection.list_at(revision, prefix, &start, |_| true, limit).unwrap().1, count.saturating_sub(limit));
+        }
+        collection.reset(Vec::new(), 500);
+        assert!(collection.list_at(499, "", "", keep, 1).is_none());
     }
 
     #[tokio::test]

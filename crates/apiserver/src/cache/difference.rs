@@ -48,18 +48,17 @@ pub fn between(model: &[u8], index: &Index, text: &[u8], limit: usize) -> Option
     (out.len() <= limit).then(|| out[..].into())
 }
 
-/// The text whose difference `between` gave.
-pub fn restore(model: &[u8], mut difference: &[u8], out: &mut Vec<u8>) {
-    loop {
+/// Appends a range of the text whose difference `between` gave.
+pub fn restore(model: &[u8], mut difference: &[u8], range: std::ops::Range<usize>, out: &mut Vec<u8>) {
+    let (mut at, mut is_own) = (0, true);
+    while at < range.end && !difference.is_empty() {
         let length = take_number(&mut difference);
-        let (own, rest) = difference.split_at(length);
-        out.extend_from_slice(own);
-        difference = rest;
-        if difference.is_empty() {
-            return;
+        let piece =
+            if is_own { difference.split_off(..length).unwrap_or_default() } else { &model[take_number(&mut difference)..][..length] };
+        if length > 0 && at + length > range.start {
+            out.extend_from_slice(&piece[range.start.saturating_sub(at)..length.min(range.end - at)]);
         }
-        let length = take_number(&mut difference);
-        out.extend_from_slice(&model[take_number(&mut difference)..][..length]);
+        (at, is_own) = (at + length, !is_own);
     }
 }
 

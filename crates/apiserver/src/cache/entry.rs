@@ -1,13 +1,14 @@
 //! One stored object as the cache keeps it: its bytes at rest with what reads need to select and serve them without decoding.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use codec::Cursor;
 use kinds::apply::Owners;
 use kinds::{DecodeError, Row};
 
+use super::encodings::Encodings;
 use super::packed::{Models, Packed};
 use super::texts::Texts;
 
@@ -23,6 +24,9 @@ pub struct Entry {
     value: Packed,
     /// Where metadata's object begins in `value`.
     metadata: u32,
+    /// Found on first use.
+    metadata_end: OnceLock<u32>,
+    pub encodings: Encodings,
     /// `None`: it is bare.
     names: Option<FieldNames>,
     /// The values of these fields, then key and value of each label, in the order of the keys.
@@ -77,16 +81,21 @@ fn name_in(key: &str) -> &str {
 }
 
 impl Entry {
+    fn new(key: &str, revision: i64, value: Bytes, metadata: u32) -> Self {
+        let (metadata_end, encodings, texts) = Default::default();
+        Self { key: key.into(), revision, value: value.into(), metadata, metadata_end, encodings, names: None, texts }
+    }
+
     /// Just what sending the object needs: no labels nor fields to select by.
     pub fn bare(key: &str, revision: i64, value: Bytes) -> Result<Self, DecodeError> {
         let metadata = metadata(&value, true, Cursor::skip)?;
-        Ok(Self { key: key.into(), revision, value: value.into(), metadata, names: None, texts: Texts::default() })
+        Ok(Self::new(key, revision, value, metadata))
     }
 
     /// The same, of what this server has just encoded: that need not be checked.
     pub fn written(key: &str, revision: i64, value: Bytes) -> Result<Self, DecodeError> {
         let metadata = metadata(&value, false, |_| Some(()))?;
-        Ok(Self { key: key.into(), revision, value: value.into(), metadata, names: None, texts: Texts::default() })
+        Ok(Self::new(key, revision, value, metadata))
     }
 
     /// Indexes an object's bytes. `names` are those of the row's selectable fields.
@@ -108,18 +117,19 @@ impl Entry {
         let fields = if names.is_empty() { Vec::new() } else { row.selectable_fields(&value)? };
         let texts = Texts::of(fields.iter().map(String::as_str).chain(labels.iter().flatten().map(Cow::as_ref)));
         drop(labels);
-        Ok(Self { key: key.into(), revision, value: value.into(), metadata, names: Some(names.clone()), texts })
+        Ok(Self { names: Some(names.clone()), texts, ..Self::new(key, revision, value, metadata) })
     }
 
     /// Makes it small, to be kept for long.
     pub fn packed(mut self, models: &Models) -> Self {
         models.pack(name_in(&self.key), &mut self.value);
+        self.encodings = Encodings::enabled();
         self
     }
 
     /// The same without what selectors need, for those who read its bytes more than once.
     pub fn unpacked(&self) -> Self {
-        Self { key: self.key.clone(), value: self.value().into(), names: None, texts: Texts::default(), ..*self }
+        Self::new(&self.key, self.revision, self.value(), self.metadata)
     }
 
     /// The bytes at rest.
@@ -207,34 +217,32 @@ impl Entry {
 
     /// The object as clients see it.
     pub fn write_json(&self, out: &mut Vec<u8>) {
-        let value = self.value();
-        let (before, rest) = value.split_at(self.metadata as usize);
-        out.extend_from_slice(before);
-        self.write_with_version(rest, out);
+        self.value.write_range(0..self.metadata as usize, out);
+        self.write_with_version(self.size(), out);
     }
 
     /// `{"resourceVersion":"5",...}`.
     pub fn write_metadata(&self, out: &mut Vec<u8>) {
-        let rest = &self.value()[self.metadata as usize..];
-        let end = Cursor::of(rest).and_then(|mut from| from.jump().map(str::len));
-        self.write_with_version(end.map_or(b"{}", |end| &rest[..end]), out);
+        let length = || Some(Cursor::of(&self.value()[self.metadata as usize..])?.jump()?.len() as u32);
+        let end = self.metadata_end.get_or_init(|| length().map_or(self.size() as u32, |length| self.metadata + length));
+        self.write_with_version(*end as usize, out);
     }
 
-    /// `text` begins with the metadata.
-    fn write_with_version(&self, text: &[u8], out: &mut Vec<u8>) {
+    /// From the start of the metadata up to `end`.
+    fn write_with_version(&self, end: usize, out: &mut Vec<u8>) {
         // What a dry run would have made has none.
         if self.revision == 0 {
-            return out.extend_from_slice(text);
+            return self.value.write_range(self.metadata as usize..end, out);
         }
         out.extend_from_slice(b"{\"resourceVersion\":\"");
         // A number always fits into a list that grows.
         _ = serde_json::to_writer(&mut *out, &self.revision);
-        out.push(b'"');
-        let rest = &text[1..];
-        if rest.iter().find(|b| !b.is_ascii_whitespace()) != Some(&b'}') {
-            out.push(b',');
+        out.extend_from_slice(b"\",");
+        let rest = out.len();
+        self.value.write_range(self.metadata as usize + 1..end, out);
+        if out[rest..].trim_ascii_start().starts_with(b"}") {
+            out.remove(rest - 1);
         }
-        out.extend_from_slice(rest);
     }
 
     pub fn json(&self) -> Bytes {

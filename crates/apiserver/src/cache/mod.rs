@@ -2,6 +2,7 @@
 
 mod collection;
 mod difference;
+mod encodings;
 mod entry;
 mod objects;
 mod packed;
@@ -19,8 +20,10 @@ use hashbrown::HashMap;
 use store::{Event as StoreEvent, EventKind as StoreEventKind, KeyRange, KeyValue, Kv, KvError, RangeRequest, Watch, WatchRequest};
 
 pub use collection::{Broken, Change, Collection, Event, EventKind, TooOld};
+pub use encodings::Encoding;
 pub use entry::{Entry, is_unreadable, unreadable};
 pub use objects::Objects;
+pub use packed::Packed;
 pub use source::{Source, too_large};
 pub use wakes::FIELDS as WAKE_FIELDS;
 

@@ -2,7 +2,7 @@
 //! tenth of their text or less. Must not know what the bytes mean.
 
 use std::hash::{DefaultHasher, Hasher};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use super::difference::{self, Index};
 
 /// Little is gained on smaller ones, and larger ones are rare.
-const SIZES: RangeInclusive<usize> = 256..=32 << 10;
+const SIZES: RangeInclusive<usize> = 256..=MAX_SIZE;
+pub(super) const MAX_SIZE: usize = 32 << 10;
 /// A difference is kept if it is so many times smaller than the object.
 const GAIN: usize = 3;
 /// Objects whose lengths differ by more than this are hardly in the same state.
@@ -37,12 +38,28 @@ impl Packed {
         self.length
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.length == 0
+    }
+
+    pub fn write(&self, out: &mut Vec<u8>) {
+        self.write_range(0..self.length, out);
+    }
+
+    pub fn write_range(&self, range: Range<usize>, out: &mut Vec<u8>) {
+        if self.difference.is_empty() {
+            return out.extend_from_slice(&self.model[range]);
+        }
+        out.reserve(range.len());
+        difference::restore(&self.model, &self.difference, range, out);
+    }
+
     pub fn bytes(&self) -> Bytes {
         if self.difference.is_empty() {
             return Bytes::clone(&self.model);
         }
         let mut whole = Vec::with_capacity(self.length);
-        difference::restore(&self.model, &self.difference, &mut whole);
+        self.write(&mut whole);
         whole.into()
     }
 }
@@ -149,6 +166,12 @@ mod tests {
             }
         }
         assert!(kept.iter().filter(|(packed, _)| !packed.difference.is_empty()).count() > 100);
+        for (packed, text) in &kept {
+            let (end, mut part) = (random.random_range(0..=text.len()), Vec::new());
+            let start = random.random_range(0..=end);
+            packed.write_range(start..end, &mut part);
+            assert_eq!(part, text[start..end]);
+        }
         assert!(kept.iter().all(|(packed, text)| packed.bytes() == *text));
     }
 }

@@ -5,15 +5,16 @@ mod finalize;
 mod naming;
 mod reconciler;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use codec::Codec;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, CustomResourceDefinitionSpec};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kinds::custom::{CustomRow, rows_of};
 use kinds::{Row, RowRef};
 use parking_lot::{Mutex, RwLock};
+use sha2::{Digest, Sha256};
 use store::{Event, EventKind, KeyValue};
 
 pub use reconciler::keep;
@@ -44,8 +45,8 @@ struct Defined {
 
 /// An established definition.
 struct Served {
-    /// Rows are made again when this changes.
-    made_of: (CustomResourceDefinitionSpec, Option<serde_json::Value>, bool),
+    /// Rows are made again when this changes. It has a digest of the spec, which decoded is twenty times the size of its JSON.
+    made_of: ([u8; 32], Option<serde_json::Value>, bool),
     /// The version that is stored, which need not be served.
     stored: Arc<Resource>,
     resources: Vec<Arc<Resource>>,
@@ -63,14 +64,12 @@ impl Tables {
     /// Takes over all definitions that the store holds.
     pub fn reset(&self, stored: &[KeyValue]) {
         let mut defined = self.defined.lock();
-        let found: Vec<CustomResourceDefinition> = stored.iter().filter_map(decode).collect();
-        let gone: Vec<String> = defined.served.keys().filter(|name| !found.iter().any(|crd| name_of(crd) == *name)).cloned().collect();
-        for name in gone {
-            defined.forget(&name, 0);
+        let mut gone: BTreeSet<String> = defined.served.keys().cloned().collect();
+        for definition in stored.iter().filter_map(decode) {
+            gone.remove(name_of(&definition));
+            defined.take(&definition, 0, &self.built_in);
         }
-        for definition in &found {
-            defined.take(definition, 0, &self.built_in);
-        }
+        gone.iter().for_each(|name| defined.forget(name, 0));
         drop(defined);
         self.publish();
     }
@@ -130,7 +129,7 @@ impl Defined {
             return None;
         }
         let accepted = definition.status.as_ref().and_then(|status| serde_json::to_value(&status.accepted_names).ok());
-        let made_of = (definition.spec.clone(), accepted, definition.metadata.deletion_timestamp.is_some());
+        let made_of = (Sha256::digest(definition.spec.encode()).into(), accepted, definition.metadata.deletion_timestamp.is_some());
         if self.served.get(name).is_some_and(|old| old.made_of == made_of) {
             return None;
         }

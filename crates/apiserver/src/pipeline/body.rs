@@ -16,6 +16,8 @@ use crate::transport::negotiate::content_type;
 
 /// Upstream: MaxRequestBodyBytes in apiserver/pkg/server/config.go.
 const MAX_BODY: usize = 3 * 1024 * 1024;
+const MAX_DISCARDED: usize = 256 << 20;
+const DISCARD_IDLE: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The whole body, if it is not too large.
 pub async fn read(mut body: RequestBody) -> Result<Bytes, StatusError> {
@@ -25,6 +27,8 @@ pub async fn read(mut body: RequestBody) -> Result<Bytes, StatusError> {
         let frame = frame.map_err(|error| StatusError::bad_request(format!("the request's body cannot be read: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
         if whole.len() + first.len() + data.len() > MAX_BODY {
+            drop(whole);
+            discard(body).await;
             let message = format!("Request entity too large: limit is {MAX_BODY}");
             return Err(StatusError::new(Reason::RequestEntityTooLarge, message));
         }
@@ -37,6 +41,16 @@ pub async fn read(mut body: RequestBody) -> Result<Bytes, StatusError> {
         }
     }
     Ok(if whole.is_empty() { first } else { whole.into() })
+}
+
+/// Closing the connection while the client still writes would hide the response from it.
+async fn discard(mut body: RequestBody) {
+    let mut size = 0;
+    while size < MAX_DISCARDED
+        && let Ok(Some(Ok(frame))) = tokio::time::timeout(DISCARD_IDLE, body.frame()).await
+    {
+        size += frame.data_ref().map_or(0, Bytes::len);
+    }
 }
 
 /// The body as JSON, whatever it came as.

@@ -124,11 +124,6 @@ pub fn from_protobuf(bytes: &[u8]) -> Result<Bytes, StatusError> {
     kinds::proto::to_json(bytes).map(Bytes::from).map_err(bad)
 }
 
-/// A frame of a watch in protobuf.
-pub fn watch_to_protobuf(kind: &str, object: &[u8]) -> Result<Bytes, StatusError> {
-    Ok(kinds::proto::watch_frame(kind, &to_protobuf(object)?).into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

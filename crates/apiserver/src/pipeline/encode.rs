@@ -1,42 +1,120 @@
 //! From cached bytes to what the client asked for: JSON as it lies, other media types, tables, metadata only.
 
+use std::sync::Arc;
+
 use api::StatusError;
 use bytes::Bytes;
-use codec::text::{write_int, write_text};
-use kinds::Column;
+use codec::Cursor;
+use codec::text::{write_int, write_key, write_text};
+use kinds::printing::template;
+use kinds::proto::framing;
+use kinds::{Column, RowRef};
 use serde_json::{Value, json};
 
 use super::undecodable;
-use crate::cache::Entry;
+use crate::cache::{Encoding, Entry, Packed};
 use crate::table::Resource;
 use crate::transport::negotiate::{Include, Media, Shape, View};
 
-/// The whole object as JSON in the row's own version.
-pub fn full(resource: &Resource, entry: &Entry) -> Result<Bytes, StatusError> {
-    if !resource.is_converted() {
-        return Ok(entry.json());
-    }
-    let value: Value = serde_json::from_slice(&entry.json()).map_err(|cause| undecodable::error(resource, entry, cause))?;
-    serde_json::to_vec(&super::convert::from_stored(resource, value)).map(Bytes::from).map_err(StatusError::internal)
+/// An encoding that the entry has kept, or else the result of `make`.
+fn cached(
+    resource: &Resource,
+    entry: &Entry,
+    encoding: Encoding,
+    make: impl FnOnce() -> Result<Vec<u8>, StatusError>,
+) -> Result<Arc<Packed>, StatusError> {
+    let key = (encoding, resource.id);
+    Ok(match (entry.encodings.get(key), &resource.collection) {
+        (Some(kept), _) => kept,
+        (None, Some(collection)) => collection.keep(entry, key, make()?),
+        (None, None) => Arc::new(Bytes::from(make()?).into()),
+    })
 }
 
-/// One object in the asked shape and media type. `headers`: whether a Table names its columns.
-pub fn object(resource: &Resource, entry: &Entry, view: View, headers: bool) -> Result<Bytes, StatusError> {
-    let json = match view.shape {
-        Shape::Object => full(resource, entry)?,
-        Shape::Metadata => {
-            let mut out = Vec::with_capacity(256);
-            write_metadata_only(entry, view, &mut out);
-            out.into()
+/// The whole object as JSON in the row's own version.
+pub fn full(resource: &Resource, entry: &Entry) -> Result<Vec<u8>, StatusError> {
+    let mut out = Vec::with_capacity(entry.json_len());
+    write_full(resource, entry, &mut out).map(|()| out)
+}
+
+fn write_full(resource: &Resource, entry: &Entry, out: &mut Vec<u8>) -> Result<(), StatusError> {
+    let converted =
+        resource.is_converted().then(|| cached(resource, entry, Encoding::Converted, || converted(resource, entry))).transpose()?;
+    match converted.filter(|json| !json.is_empty()) {
+        Some(json) => json.write(out),
+        None => entry.write_json(out),
+    }
+    Ok(())
+}
+
+/// Empty if conversion, pruning and defaulting change nothing, as for most custom resources.
+fn converted(resource: &Resource, entry: &Entry) -> Result<Vec<u8>, StatusError> {
+    let stored = entry.value();
+    let value = serde_json::from_slice(&stored).map_err(|cause| undecodable::error(resource, entry, cause))?;
+    let (mut value, mut json) = (super::convert::from_stored(resource, value), Vec::with_capacity(stored.len()));
+    // Other writers of the datastore may have left one.
+    value.get_mut("metadata").and_then(Value::as_object_mut).and_then(|metadata| metadata.remove("resourceVersion"));
+    serde_json::to_writer(&mut json, &value).map_err(StatusError::internal)?;
+    if json == stored {
+        return Ok(Vec::new());
+    }
+    Ok(Entry::written(&entry.key, entry.revision, json.into()).map_err(StatusError::internal)?.json().into())
+}
+
+fn protobuf_encoding(view: View) -> Encoding {
+    if view.shape == Shape::Metadata { Encoding::MetadataProtobuf } else { Encoding::Protobuf }
+}
+
+/// The result of `message`, if it needs no work.
+pub fn kept_message(resource: &Resource, entry: &Entry, view: View) -> Option<Arc<Packed>> {
+    entry.encodings.get((protobuf_encoding(view), resource.id))
+}
+
+/// The protobuf message, without an envelope.
+pub fn message(resource: &Resource, entry: &Entry, view: View) -> Result<Arc<Packed>, StatusError> {
+    cached(resource, entry, protobuf_encoding(view), || {
+        let message = if view.shape == Shape::Metadata {
+            let mut json = Vec::new();
+            entry.write_metadata(&mut json);
+            kinds::proto::metadata_message(&json)
+        } else {
+            kinds::proto::message(object_kind(resource, view), &full(resource, entry)?)
+        };
+        message.map_err(|cause| undecodable::error(resource, entry, cause))
+    })
+}
+
+/// The version and kind of one object; for a Table, of the object in its row.
+pub fn object_kind(resource: &Resource, view: View) -> (&str, &str) {
+    if view.shape == Shape::Metadata { (view.meta, "PartialObjectMetadata") } else { (&resource.api_version, resource.info().kind) }
+}
+
+/// One object in the asked shape and media type.
+pub fn object(resource: &Resource, entry: &Entry, view: View) -> Result<Bytes, StatusError> {
+    let mut out = Vec::with_capacity(entry.json_len());
+    write_object(resource, entry, view, true, &mut out)?;
+    out.extend((view.media == Media::Json).then_some(b'\n'));
+    if view.media == Media::Protobuf { Ok(out.into()) } else { media(out.into(), view) }
+}
+
+/// Appends protobuf for that media type, and plain JSON for the others. `headers`: whether a Table names its columns.
+pub fn write_object(resource: &Resource, entry: &Entry, view: View, headers: bool, out: &mut Vec<u8>) -> Result<(), StatusError> {
+    match view.shape {
+        _ if view.media == Media::Protobuf => {
+            let message = message(resource, entry, view)?;
+            framing::head(object_kind(resource, view), message.len(), out);
+            message.write(out);
+            out.extend_from_slice(framing::TAIL);
         }
+        Shape::Object => write_full(resource, entry, out)?,
+        Shape::Metadata => write_metadata_only(entry, view, out),
         Shape::Table(include) => {
-            let mut out = table_head(resource, view, &ListMeta { revision: entry.revision, ..ListMeta::default() }, headers);
-            write_row(resource, entry, view, include, &mut out)?;
+            out.extend(table_head(resource, view, &ListMeta { revision: entry.revision, ..ListMeta::default() }, headers));
+            write_row(resource, entry, view, include, out)?;
             out.extend_from_slice(b"]}");
-            out.into()
         }
-    };
-    media(json, view)
+    }
+    Ok(())
 }
 
 /// JSON in the asked media type.
@@ -126,20 +204,57 @@ fn column(column: &Column) -> Value {
 /// One item of a list whose head `list_head` wrote.
 pub fn write_item(resource: &Resource, entry: &Entry, view: View, out: &mut Vec<u8>) -> Result<(), StatusError> {
     match view.shape {
-        Shape::Object if !resource.is_converted() => entry.write_json(out),
-        Shape::Object => out.extend_from_slice(&full(resource, entry)?),
+        Shape::Object => {
+            let start = out.len();
+            write_full(resource, entry, out)?;
+            if matches!(resource.row, RowRef::BuiltIn(_)) {
+                remove_type(resource, out, start).ok_or_else(|| undecodable::error(resource, entry, "malformed JSON"))?;
+            }
+        }
         Shape::Metadata => write_metadata_only(entry, view, out),
         Shape::Table(include) => write_row(resource, entry, view, include, out)?,
     }
     Ok(())
 }
 
+/// Removes kind and apiVersion from the object at `start`: upstream's list items have them only for custom resources.
+fn remove_type(resource: &Resource, out: &mut Vec<u8>, start: usize) -> Option<()> {
+    let usual = [r#"{"kind":""#, resource.info().kind, r#"","apiVersion":""#, &resource.api_version, r#"","#];
+    if let Some(rest) = usual.iter().try_fold(&out[start..], |rest, part| rest.strip_prefix(part.as_bytes())) {
+        let end = out.len() - rest.len();
+        out.drain(start + 1..end);
+        return Some(());
+    }
+    let mut others = String::with_capacity(out.len() - start) + "{";
+    Cursor::of(&out[start..])?.fields(|from, name| {
+        let value = from.jump()?;
+        if !matches!(&*name, "kind" | "apiVersion") {
+            write_key(&mut others, &name).push_str(value);
+        }
+        Some(())
+    })?;
+    out.truncate(start);
+    out.extend_from_slice((others + "}").as_bytes());
+    Some(())
+}
+
+fn write_cells(resource: &Resource, entry: &Entry, out: &mut Vec<u8>) -> Result<(), StatusError> {
+    let (row, now) = (&*resource.row, base::clock::now());
+    let decode = || row.decode_unowned(&full(resource, entry)?).map_err(|cause| undecodable::error(resource, entry, cause));
+    let mut object = None;
+    if entry.encodings.is_enabled() {
+        let cells = cached(resource, entry, Encoding::Cells, || Ok(template::of(row, &**object.insert(decode()?)).unwrap_or_default()))?;
+        if !cells.is_empty() {
+            template::write(&cells.bytes(), now, out);
+            return Ok(());
+        }
+    }
+    serde_json::to_writer(out, &row.cells(object.map_or_else(decode, Ok)?.as_ref(), now)).map_err(StatusError::internal)
+}
+
 fn write_row(resource: &Resource, entry: &Entry, view: View, include: Include, out: &mut Vec<u8>) -> Result<(), StatusError> {
-    let json = full(resource, entry)?;
-    let object = resource.row.decode(&json).map_err(|cause| undecodable::error(resource, entry, cause))?;
-    let cells = resource.row.cells(object.as_ref(), base::clock::now());
     out.extend_from_slice(br#"{"cells":"#);
-    serde_json::to_writer(&mut *out, &cells).map_err(StatusError::internal)?;
+    write_cells(resource, entry, out)?;
     match include {
         Include::None => {}
         Include::Metadata => {
@@ -148,7 +263,7 @@ fn write_row(resource: &Resource, entry: &Entry, view: View, include: Include, o
         }
         Include::Object => {
             out.extend_from_slice(br#","object":"#);
-            out.extend_from_slice(&json);
+            write_full(resource, entry, out)?;
         }
     }
     out.push(b'}');

@@ -1,5 +1,7 @@
 //! GET of one object.
 
+use std::sync::Arc;
+
 use api::StatusError;
 use http::{HeaderName, HeaderValue, Response};
 use kinds::RowRef;
@@ -32,7 +34,7 @@ pub async fn get(call: &Call) -> Result<Response<Body>, StatusError> {
     {
         return reply(call, 200, &entry).await;
     }
-    let entry = read(call, name).await?.ok_or_else(|| call.not_found(name))?;
+    let entry = newest(call, name).await?.ok_or_else(|| call.not_found(name))?;
     reply(call, 200, &entry).await
 }
 
@@ -46,6 +48,11 @@ pub async fn read(call: &Call, name: &str) -> Result<Option<Entry>, StatusError>
 
 /// An object as the store has it now, to be sent or changed: without what selectors need.
 pub async fn stored(call: &Call, name: &str) -> Result<Option<Entry>, StatusError> {
+    Ok(newest(call, name).await?.map(|entry| entry.unpacked()))
+}
+
+/// The cache's own entry, with its encodings, if that is up to date.
+async fn newest(call: &Call, name: &str) -> Result<Option<Arc<Entry>>, StatusError> {
     let collection = select::collection(call)?;
     let key = call.key(name);
     // Most objects are in the cache: then the store is only asked whether that is the newest, and needs no value in memory.
@@ -55,14 +62,14 @@ pub async fn stored(call: &Call, name: &str) -> Result<Option<Entry>, StatusErro
         let found = call.source()?.storage.range(request.clone()).await.map_err(|e| store_error(&e))?;
         let Some(kv) = found.kvs.into_iter().next() else { return Ok(None) };
         if let Some(known) = known.as_ref().filter(|known| known.revision == kv.mod_revision) {
-            return Ok(Some(known.unpacked()));
+            return Ok(Some(known.clone()));
         }
         if !std::mem::take(&mut request.keys_only) {
             break kv;
         }
     };
     Entry::bare(&key[collection.prefix.len()..], kv.mod_revision, kv.value)
-        .map(Some)
+        .map(|entry| Some(Arc::new(entry)))
         .map_err(|error| StatusError::internal(format!("the object {key}: {error}")))
 }
 
@@ -89,9 +96,9 @@ pub async fn reply(call: &Call, code: u16, entry: &Entry) -> Result<Response<Bod
         encode::receipt(entry)
     } else if call.resource.converter.is_some() {
         let entry = convert::ready_one(&call.core.callouts, &call.resource, entry.at(entry.revision)).await?;
-        encode::object(&call.resource, &entry, call.view, true)?
+        encode::object(&call.resource, &entry, call.view)?
     } else {
-        encode::object(&call.resource, entry, call.view, true)?
+        encode::object(&call.resource, entry, call.view)?
     };
     Ok(respond(code, HeaderValue::from_static(call.view.media.content_type()), body))
 }

@@ -1,4 +1,4 @@
-//! LIST: from the cache when it is fresh enough, from the store for exact revisions and later pages.
+//! LIST: from the cache, or from the datastore for revisions that are older than the cache's history.
 
 use std::sync::Arc;
 
@@ -70,14 +70,14 @@ async fn stored(call: &Call, selection: &Selection) -> Result<Found, StatusError
         let (revision, start) = Continue::decode(token)?;
         // Upstream's tokens leave out the namespace of the list.
         let start = if start.starts_with(&selection.prefix) { start } else { format!("{}{start}", selection.prefix) };
-        return from_store(call, selection, revision.max(0), &start, limit).await;
+        return at_revision(call, selection, revision.max(0), &start, limit).await;
     }
     // An informer that gets pages here asks for pages ever after: of the revision that it saw last, from which no watch can begin any more.
     let limit = if version == Some(0) { usize::MAX } else { limit };
     // Pages from a revision on are of just that one, as they always were (GetList in storage/etcd3/store.go).
     let is_exact = matching == Match::Exact || (matching == Match::Unset && limit != usize::MAX);
     if let (true, Some(revision)) = (is_exact, version) {
-        return from_store(call, selection, revision, &selection.prefix, limit).await;
+        return at_revision(call, selection, revision, &selection.prefix, limit).await;
     }
     match version {
         None => call.source()?.reach_newest().await?,
@@ -106,8 +106,7 @@ fn from_cache(call: &Call, selection: &Selection, limit: usize) -> Result<Found,
         meta.next = Some(Continue::encode(newest, &last.key));
         if selection.is_everything() {
             let after = format!("{}\0", last.key);
-            let (rest, _) = collection.list(&selection.prefix, &after, |_| true, usize::MAX);
-            meta.remaining = Some(rest.len() as i64);
+            meta.remaining = Some(collection.count(&selection.prefix, &after) as i64);
         }
     }
     Ok(Found { entries, meta })
@@ -116,6 +115,23 @@ fn from_cache(call: &Call, selection: &Selection, limit: usize) -> Result<Found,
 /// A list that lacks an object would be taken for the truth.
 pub fn readable(collection: &Collection, is_asked: impl Fn(&str) -> bool) -> Result<(), StatusError> {
     collection.unreadable(is_asked).map_or(Ok(()), |cause| Err(StatusError::internal(cause)))
+}
+
+/// As `from_store`, from the cache if its history covers the revision.
+async fn at_revision(call: &Call, selection: &Selection, revision: i64, start: &str, limit: usize) -> Result<Found, StatusError> {
+    let (collection, source) = (select::collection(call)?, call.source()?);
+    if (1..=source.revision()).contains(&revision)
+        && call.resource.ended().is_none()
+        && let Some((entries, rest)) = collection.list_at(revision, &selection.prefix, start, |entry| selection.matches(entry), limit)
+    {
+        // A compacted revision must expire on every API server alike.
+        let probe = RangeRequest::new(KeyRange::one(collection.prefix.clone())).at(revision);
+        source.storage.range(probe).await.map_err(|error| range_error(&error, revision, source.revision(), start))?;
+        let next = entries.last().filter(|_| rest > 0).map(|last| Continue::encode(revision, &last.key));
+        let remaining = (rest > 0 && selection.is_everything()).then_some(rest as i64);
+        return Ok(Found { entries, meta: ListMeta { revision, next, remaining } });
+    }
+    from_store(call, selection, revision, start, limit).await
 }
 
 /// Reads a past revision (0: the newest) from the key `start` (below the collection's prefix) on.

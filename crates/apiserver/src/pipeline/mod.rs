@@ -9,6 +9,7 @@ pub(crate) mod convert;
 mod create;
 mod delete;
 mod encode;
+mod frames;
 mod get;
 mod limits;
 mod list;

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use api::StatusError;
 use kinds::Object;
 use kinds::apply::{FieldManager, Owners};
-use serde_json::Value;
 
 use super::call::Call;
 use super::update::Current;
@@ -29,7 +28,8 @@ pub fn after(call: &Call, old: Option<&Current>, new: &mut dyn Object, ownership
     let sent = kinds::apply::take_owners(new);
     let manager = match ownership {
         Ownership::Update(manager) => field_manager(call, manager),
-        Ownership::Applied => return sent,
+        Ownership::Embedded => return sent,
+        Ownership::Applied(owners) => return owners.lock().clone(),
         Ownership::Keep => None,
     };
     let Some(manager) = manager else { return sent.or_else(|| live.cloned()) };
@@ -39,8 +39,6 @@ pub fn after(call: &Call, old: Option<&Current>, new: &mut dyn Object, ownership
     manager.track(changes, live, sent.as_ref())
 }
 
-/// The live object with the configuration applied to it; conflicts with other managers unless `force=true`.
-pub fn apply(call: &Call, live: Option<&Value>, config: &Value, manager: &str) -> Result<Value, StatusError> {
-    let manager = field_manager(call, manager).ok_or_else(|| StatusError::internal("the kind has no schema to apply by"))?;
-    Ok(manager.apply(live, config, call.query.flag("force"))?)
+pub fn applier<'a>(call: &'a Call, manager: &'a str) -> Result<FieldManager<'a>, StatusError> {
+    field_manager(call, manager).ok_or_else(|| StatusError::internal("the kind has no schema to apply by"))
 }

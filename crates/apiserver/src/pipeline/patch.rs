@@ -1,6 +1,7 @@
 //! PATCH: makes an object out of the stored one, then it is an update.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::{Reason, StatusError};
@@ -9,6 +10,7 @@ use codec::Cursor;
 use http::Response;
 use kinds::Object;
 use kinds::schema::Schema;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::body::Validation;
@@ -16,9 +18,11 @@ use super::call::Call;
 use super::update::{Current, update_with};
 use super::write::Ownership;
 use super::{body, convert, create, get, ownership};
+use crate::cache::Entry;
 use crate::transport::body::Body;
 use crate::transport::negotiate::content_type;
 
+pub const APPLY: &str = "application/apply-patch+yaml";
 /// A patch without this word leaves the list of owners alone.
 const MANAGED: &[u8] = b"managedFields";
 
@@ -27,7 +31,11 @@ pub enum Patch {
     Json(Bytes),
     Merge(Bytes),
     Strategic(Bytes),
-    Apply(Value),
+    /// `repeated` describes the keys that the body had twice.
+    Apply {
+        config: Value,
+        repeated: Vec<String>,
+    },
 }
 
 fn parse(bytes: &[u8]) -> Result<Value, StatusError> {
@@ -42,13 +50,31 @@ fn check_object(bytes: &[u8]) -> Result<(), StatusError> {
     if is_object { Ok(()) } else { parse(bytes).map(drop) }
 }
 
+/// Nearly all clients send JSON. Only the YAML parser reports repeated keys, and it has its own rules for floats.
+fn read_config(bytes: &[u8]) -> Result<Patch, StatusError> {
+    let json = Cursor::of(bytes).and_then(|mut from| from.value().filter(|_| from.end().is_some()));
+    if let Some(config) = json.filter(|config| config.is_object() && !has_float(config)) {
+        return Ok(Patch::Apply { config, repeated: Vec::new() });
+    }
+    let (json, repeated) = convert::from_yaml(bytes)?;
+    Ok(Patch::Apply { config: parse(&json)?, repeated })
+}
+
+fn has_float(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => fields.values().any(has_float),
+        Value::Array(items) => items.iter().any(has_float),
+        scalar => scalar.is_f64(),
+    }
+}
+
 impl Patch {
     pub fn read(call: &Call, bytes: &Bytes) -> Result<Self, StatusError> {
         let patch = match content_type(&call.headers).as_str() {
             "application/json-patch+json" => Ok(Self::Json(bytes.clone())),
             "application/merge-patch+json" => Ok(Self::Merge(bytes.clone())),
             "application/strategic-merge-patch+json" => check_object(bytes).map(|()| Self::Strategic(bytes.clone())),
-            "application/apply-patch+yaml" => parse(&convert::from_yaml(bytes)?.0).map(Self::Apply),
+            APPLY => read_config(bytes),
             _ => {
                 let message = "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/strategic-merge-patch+json, application/apply-patch+yaml";
                 Err(StatusError::new(Reason::UnsupportedMediaType, message))
@@ -56,7 +82,7 @@ impl Patch {
         }?;
         call.record.sent(None, || match &patch {
             Self::Json(bytes) | Self::Merge(bytes) | Self::Strategic(bytes) => kinds::patch::parse(bytes).unwrap_or_default(),
-            Self::Apply(value) => value.clone(),
+            Self::Apply { config, .. } => config.clone(),
         });
         Ok(patch)
     }
@@ -74,7 +100,7 @@ impl Patch {
     fn repeated(&self) -> Vec<String> {
         match self {
             Self::Merge(patch) | Self::Strategic(patch) => kinds::check::check(patch, Schema::Untyped).warnings().collect(),
-            Self::Json(_) | Self::Apply(_) => Vec::new(),
+            Self::Json(_) | Self::Apply { .. } => Vec::new(),
         }
     }
 
@@ -91,7 +117,7 @@ impl Patch {
                 }
                 patched
             }
-            Self::Apply(_) => return Err(StatusError::internal("apply is no plain patch")),
+            Self::Apply { .. } => return Err(StatusError::internal("apply is no plain patch")),
         })
     }
 }
@@ -99,9 +125,9 @@ impl Patch {
 pub async fn patch(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let validation = Validation::of(call)?;
     let patch = Patch::read(call, bytes)?;
-    if let Patch::Apply(config) = patch {
-        check_repeated(call, validation, bytes)?;
-        return apply(call, config, validation).await;
+    if let Patch::Apply { config, repeated } = patch {
+        check_repeated(call, validation, repeated)?;
+        return apply(call, bytes, config, validation).await;
     }
     let schema = call.info().schema;
     if matches!(patch, Patch::Strategic(_)) && Schema::of(schema).is_none() {
@@ -133,8 +159,7 @@ pub async fn patch(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
 }
 
 /// Keys that an applied configuration has twice are told apart from what is wrong with its fields.
-fn check_repeated(call: &mut Call, validation: Validation, bytes: &Bytes) -> Result<(), StatusError> {
-    let (_, repeated) = convert::from_yaml(bytes)?;
+fn check_repeated(call: &mut Call, validation: Validation, repeated: Vec<String>) -> Result<(), StatusError> {
     match validation {
         Validation::Strict if !repeated.is_empty() => {
             return Err(StatusError::bad_request(format!("error strict decoding YAML: {}", body::yaml_error(&repeated))));
@@ -176,33 +201,51 @@ pub fn does_not_fit(why: &str) -> StatusError {
 }
 
 /// Server-side apply (KEP-555): creates what is not there.
-async fn apply(call: &mut Call, mut config: Value, validation: Validation) -> Result<Response<Body>, StatusError> {
-    let manager = call.field_manager();
+async fn apply(call: &mut Call, bytes: &[u8], mut config: Value, validation: Validation) -> Result<Response<Body>, StatusError> {
     check_config(call, &mut config)?;
-    let name = call.name().to_owned();
-    if call.subresource().is_empty() && get::read(call, &name).await?.is_none() {
-        let uid = super::text(&config, "/metadata/uid");
-        if !uid.is_empty() {
-            let cause = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
-            return Err(super::update::conflict(call, &name, &cause));
+    let (name, manager, force) = (call.name().to_owned(), call.field_manager(), call.query.flag("force"));
+    let (owners, said) = (Arc::new(Mutex::new(None)), call.record.mark());
+    let make = &mut |call: &mut Call, current: &Current| {
+        let live = current.object.to_value();
+        let (value, after) = ownership::applier(call, &manager)?.apply_to(Some(&live), current.object.owners(), &config, force)?;
+        *owners.lock() = after;
+        match value {
+            Cow::Borrowed(_) => Ok(current.object.object().clone_object()),
+            Cow::Owned(value) => decode(call, value, validation, Vec::new()),
         }
-        call.authorize_also("create").await?;
-        let value = ownership::apply(call, None, &config, &manager)?;
-        let object = decode(call, value, validation, Vec::new())?;
-        match create::create_object(call, object, Ownership::Applied).await {
-            // Somebody else created it meanwhile: then it is an update.
-            Err(error) if error.is(Reason::AlreadyExists) => {}
-            done => return get::reply(call, 201, &done?).await,
+    };
+    let may_create = call.subresource().is_empty();
+    // The datastore is asked whether the object exists only if the cache does not have it, or was wrong.
+    if !may_create || get::guessed(call, &name)?.is_some() || get::stored(call, &name).await?.is_some() {
+        match update_with(call, make, Ownership::Applied(owners.clone())).await {
+            Err(error) if may_create && error.is(Reason::NotFound) && get::stored(call, &name).await?.is_none() => call.record.rewind(said),
+            updated => return get::reply(call, 200, updated?.entry()).await,
         }
     }
-    let make = &mut move |call: &mut Call, current: &Current| {
-        let mut live = current.object.to_value();
-        kinds::apply::put_owners(&mut live, current.object.owners());
-        let value = ownership::apply(call, Some(&live), &config, &manager)?;
-        decode(call, value, validation, Vec::new())
-    };
-    let updated = update_with(call, make, Ownership::Applied).await?;
+    match create_applied(call, bytes, &config, validation).await {
+        // Somebody else created it meanwhile: then it is an update.
+        Err(error) if error.is(Reason::AlreadyExists) => {}
+        created => return get::reply(call, 201, &created?).await,
+    }
+    let updated = update_with(call, make, Ownership::Applied(owners.clone())).await?;
     get::reply(call, 200, updated.entry()).await
+}
+
+/// `config` is what `bytes` say, with the name of the URL if they have none.
+async fn create_applied(call: &mut Call, bytes: &[u8], config: &Value, validation: Validation) -> Result<Entry, StatusError> {
+    let uid = super::text(config, "/metadata/uid");
+    if !uid.is_empty() {
+        let cause = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
+        return Err(super::update::conflict(call, call.name(), &cause));
+    }
+    call.authorize_also("create").await?;
+    let (value, owners) = ownership::applier(call, &call.field_manager())?.apply_to(None, None, config, false)?;
+    let typed = matches!(value, Cow::Borrowed(_)).then(|| call.resource.row.decode_flawless(bytes)).flatten();
+    let object = match typed.filter(|object| object.meta().name.is_some()) {
+        Some(object) => named(call, body::normal(call, object)?)?,
+        None => decode(call, value.into_owned(), validation, Vec::new())?,
+    };
+    create::create_object(call, object, Ownership::Applied(Arc::new(Mutex::new(owners)))).await
 }
 
 /// The applied configuration must name the object of the URL and may not bring managedFields.

@@ -1,16 +1,17 @@
 //! The body of a list, made piece by piece as the client reads it: it costs its entries' pointers, not a second copy. Must not choose what is in it.
 
+use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::Arc;
 
 use api::StatusError;
 use bytes::Bytes;
-use kinds::proto::ListForm;
+use kinds::proto::framing;
 use serde_json::Value;
 
 use super::convert::to_yaml;
 use super::encode::{self, ListMeta};
-use crate::cache::Entry;
+use crate::cache::{Entry, Packed};
 use crate::table::Resource;
 use crate::transport::body::BoxError;
 use crate::transport::negotiate::{Media, Shape, View};
@@ -27,7 +28,8 @@ enum Form {
     Json,
     Pretty(Pretty),
     Yaml,
-    Protobuf(ListForm),
+    /// With the messages that were encoded for measuring, by position.
+    Protobuf(VecDeque<(usize, Arc<Packed>)>),
 }
 
 pub struct Pieces {
@@ -49,10 +51,7 @@ impl Pieces {
             Media::Json if view.pretty => Form::Pretty(Pretty::default()),
             Media::Json => Form::Json,
             Media::Yaml => Form::Yaml,
-            Media::Protobuf => {
-                let (api_version, kind) = encode::list_kind(&resource, view);
-                Form::Protobuf(ListForm::of(api_version, kind).map_err(StatusError::internal)?)
-            }
+            Media::Protobuf => Form::Protobuf(VecDeque::new()),
         };
         let mut pieces = Self { head: Bytes::new(), entries, next: 0, is_ended: false, resource, view, form, gzip: None };
         pieces.head = pieces.begin(meta).await?.into();
@@ -87,23 +86,30 @@ impl Pieces {
         Ok(out)
     }
 
-    /// The start of a list in protobuf, with as many items as may be kept.
+    /// The start of a list in protobuf, which has the length of all items.
     async fn measure(&mut self, meta: &ListMeta) -> Result<Vec<u8>, StatusError> {
-        let (mut kept, mut step) = (Vec::new(), Vec::with_capacity(CHUNK));
-        let (mut length, mut at) = (0, 0);
-        while at < self.entries.len() {
-            at = self.write_items(at, CHUNK, &mut step)?;
-            length += step.len() as u64;
-            if kept.len() as u64 + step.len() as u64 == length && length <= KEPT as u64 {
-                kept.extend_from_slice(&step);
-                self.next = at;
-            }
-            step.clear();
-            tokio::task::yield_now().await;
+        let (mut held, mut head, mut length, mut encoded) = (VecDeque::new(), Vec::new(), 0, 0);
+        for (at, entry) in self.entries.iter().enumerate() {
+            let size = if let Some(message) = encode::kept_message(&self.resource, entry, self.view) {
+                tokio::task::coop::consume_budget().await;
+                message.len()
+            } else {
+                let message = encode::message(&self.resource, entry, self.view)?;
+                let size = message.len();
+                encoded += size;
+                held.extend((encoded <= KEPT).then_some((at, message)));
+                if encoded % CHUNK < size {
+                    tokio::task::yield_now().await;
+                }
+                size
+            };
+            framing::item_head(size, &mut head);
+            length += head.len() + size;
+            head.clear();
         }
-        let Form::Protobuf(list) = &self.form else { return Err(StatusError::internal("a list is measured that is no protobuf")) };
-        let mut head = list.head(&meta.to_value(), length).map_err(StatusError::internal)?;
-        head.append(&mut kept);
+        self.form = Form::Protobuf(held);
+        framing::list_head(encode::list_kind(&self.resource, self.view), &meta.to_value(), length, &mut head)
+            .map_err(StatusError::internal)?;
         Ok(head)
     }
 
@@ -111,22 +117,29 @@ impl Pieces {
     fn write_items(&mut self, mut at: usize, limit: usize, out: &mut Vec<u8>) -> Result<usize, StatusError> {
         let mut json = Vec::new();
         while let Some(entry) = self.entries.get(at).filter(|_| out.len() < limit) {
+            let (resource, view) = (&self.resource, self.view);
+            let write = |before: Option<u8>, out: &mut Vec<u8>| {
+                out.extend(before);
+                encode::write_item(resource, entry, view, out)
+            };
             json.clear();
-            let target = if matches!(self.form, Form::Json) { &mut *out } else { &mut json };
-            match self.form {
-                Form::Json | Form::Pretty(_) if at > 0 => target.push(b','),
-                Form::Yaml => target.push(b'['),
-                _ => {}
-            }
-            encode::write_item(&self.resource, entry, self.view, target)?;
             match &mut self.form {
-                Form::Json => {}
-                Form::Pretty(pretty) => pretty.feed(&json, out),
+                Form::Json => write((at > 0).then_some(b','), out)?,
+                Form::Pretty(pretty) => {
+                    write((at > 0).then_some(b','), &mut json)?;
+                    pretty.feed(&json, out);
+                }
                 Form::Yaml => {
+                    write(Some(b'['), &mut json)?;
                     json.push(b']');
                     out.extend_from_slice(&to_yaml(&json)?);
                 }
-                Form::Protobuf(list) => list.item(&json, out).map_err(StatusError::internal)?,
+                Form::Protobuf(held) => {
+                    let message =
+                        held.pop_front_if(|held| held.0 == at).map_or_else(|| encode::message(resource, entry, view), |held| Ok(held.1))?;
+                    framing::item_head(message.len(), out);
+                    message.write(out);
+                }
             }
             at += 1;
         }
@@ -138,22 +151,19 @@ impl Pieces {
         if self.is_ended {
             return Ok(None);
         }
-        if self.head.len() > limit {
-            return Ok(Some(self.head.split_to(limit)));
-        }
         let mut out = Vec::from(std::mem::take(&mut self.head));
         out.reserve(room);
         self.next = self.write_items(self.next, limit, &mut out)?;
         if self.next == self.entries.len() {
             self.is_ended = true;
             match &mut self.form {
-                Form::Json => out.extend_from_slice(b"]}"),
+                Form::Json => out.extend_from_slice(b"]}\n"),
                 Form::Pretty(pretty) => {
                     pretty.feed(b"]}", &mut out);
                     out.push(b'\n');
                 }
                 Form::Yaml => {}
-                Form::Protobuf(list) => out.extend(list.tail()),
+                Form::Protobuf(_) => out.extend_from_slice(framing::TAIL),
             }
         }
         Ok(Some(out.into()))

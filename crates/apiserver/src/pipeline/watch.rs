@@ -5,28 +5,26 @@ use std::time::Duration;
 
 use api::{Reason, StatusError};
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use http::{HeaderValue, Response};
 use prometheus_client::metrics::counter::Counter;
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::Core;
 use super::call::Call;
 use super::select::{self, Match, Selection};
-use super::{convert, encode, list};
+use super::{convert, frames, list};
 use crate::cache::{Collection, Entry, Event, EventKind};
 use crate::fairness::TELLING_ONE;
 use crate::metrics::{Counted, Labels};
 use crate::node_isolation::NodeView;
 use crate::table::Resource;
-use crate::transport::body::Body;
+use crate::transport::body::{Body, BoxError};
 use crate::transport::negotiate::{META, Media, Shape, View};
-use crate::transport::response::{respond, status_json};
+use crate::transport::response::respond;
 use crate::transport::websocket::{Asked, Message};
 
 const BATCH: usize = 256;
-const CHUNK: usize = 64 * 1024;
 /// Upstream: defaultBookmarkFrequency in storage/cacher/cacher.go.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
@@ -36,7 +34,7 @@ pub async fn watch(call: &Call, websocket: Option<Asked>) -> Result<Response<Bod
     let frames = match Watcher::open(call).await {
         Ok(watcher) => futures::stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) }).boxed(),
         // Upstream answers so from the cacher: the watch opens and its first event is the error.
-        Err(error) if error.is(Reason::Expired) => futures::stream::iter([Ok(vec![error_frame(&error, call.view)?])]).boxed(),
+        Err(error) if error.is(Reason::Expired) => futures::stream::iter([Ok(vec![frames::error(&error, call.view)?])]).boxed(),
         Err(error) => return Err(error),
     };
     let media = call.view.media;
@@ -47,11 +45,7 @@ pub async fn watch(call: &Call, websocket: Option<Asked>) -> Result<Response<Bod
             .flat_map(|frames| futures::stream::iter(frames.unwrap_or_default()));
         return websocket.answer(&call.core.tasks, protocol.as_deref(), frames.map(move |frame| message(frame, media)));
     }
-    let chunks = frames.map(|frames| match frames {
-        Ok(mut frames) if frames.len() == 1 => Ok(frames.pop().unwrap_or_default()),
-        Ok(frames) => Ok(frames.concat().into()),
-        Err(error) => Err(error.into()),
-    });
+    let chunks = frames.map_ok(|frames| futures::stream::iter(frames::chunks(frames).map(Ok))).map_err(BoxError::from).try_flatten();
     Ok(respond(200, HeaderValue::from_static(media.watch_content_type()), Body::chunks(chunks)))
 }
 
@@ -185,7 +179,7 @@ impl Watcher {
                 Ok(_) => {}
                 Err(error) => {
                     self.ended = true;
-                    return Some(error_frame(&error, self.view).map(|frame| vec![frame]));
+                    return Some(frames::error(&error, self.view).map(|frame| vec![frame]));
                 }
             }
             if std::mem::take(&mut bookmark_due) {
@@ -303,12 +297,12 @@ impl Watcher {
 
     fn visible_frame(&self, kind: EventKind, entry: &Entry, headers: bool) -> Result<Bytes, StatusError> {
         let redacted = self.selection.redacts(entry).then(|| NodeView::redact(entry)).transpose()?;
-        frame(&self.resource, kind, redacted.as_ref().unwrap_or(entry), self.view, headers)
+        frames::event(&self.resource, kind, redacted.as_ref().unwrap_or(entry), self.view, headers)
     }
 
     fn initial_frames(&mut self) -> Result<Vec<Bytes>, StatusError> {
         let (mut frames, mut size) = (Vec::new(), 0);
-        while size < CHUNK {
+        while size < 4 * frames::CHUNK {
             let Some(entry) = self.initial.pop() else { break };
             let frame = self.encode(EventKind::Added, &entry)?;
             size += frame.len();
@@ -317,21 +311,9 @@ impl Watcher {
         Ok(frames)
     }
 
-    fn bookmark(&self, revision: i64, initial: bool) -> Result<Bytes, StatusError> {
-        let (api_version, kind) = match self.view.shape {
-            Shape::Object => (self.resource.api_version.as_str(), self.resource.info().kind),
-            Shape::Metadata => (self.view.meta, "PartialObjectMetadata"),
-            Shape::Table(_) => (self.view.meta, "Table"),
-        };
-        let mut object = json!({"kind": kind, "apiVersion": api_version, "metadata": {"resourceVersion": revision.to_string()}});
-        match self.view.shape {
-            Shape::Table(_) => object["rows"] = json!([]),
-            _ => object["metadata"]["creationTimestamp"] = serde_json::Value::Null,
-        }
-        if initial {
-            object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
-        }
-        wrap("BOOKMARK", object.to_string().as_bytes(), self.view)
+    fn bookmark(&self, revision: i64, ends_initial: bool) -> Result<Bytes, StatusError> {
+        // The first event keeps its columns too: clients that skip bookmarks need them.
+        frames::bookmark(&self.resource, revision, ends_initial, self.view, self.headers)
     }
 }
 
@@ -372,33 +354,4 @@ fn timeout(call: &Call) -> Result<Duration, StatusError> {
 
 fn too_old(wanted: i64, oldest: i64) -> StatusError {
     StatusError::new(Reason::Expired, format!("too old resource version: {wanted} ({oldest})"))
-}
-
-fn frame(resource: &Resource, kind: EventKind, entry: &Entry, view: View, headers: bool) -> Result<Bytes, StatusError> {
-    let json_view = View { media: Media::Json, ..view };
-    wrap(kind.as_str(), &encode::object(resource, entry, json_view, headers)?, view)
-}
-
-/// A watch event around an object's JSON.
-fn wrap(kind: &str, object: &[u8], view: View) -> Result<Bytes, StatusError> {
-    let mut out = Vec::with_capacity(object.len() + 40);
-    out.extend_from_slice(b"{\"type\":\"");
-    out.extend_from_slice(kind.as_bytes());
-    out.extend_from_slice(b"\",\"object\":");
-    out.extend_from_slice(object);
-    match view.media {
-        Media::Json => {
-            out.extend_from_slice(b"}\n");
-            Ok(out.into())
-        }
-        Media::Yaml => {
-            out.push(b'}');
-            Ok([b"---\n", super::convert::to_yaml(&out)?.as_ref()].concat().into())
-        }
-        Media::Protobuf => super::convert::watch_to_protobuf(kind, object),
-    }
-}
-
-fn error_frame(error: &StatusError, view: View) -> Result<Bytes, StatusError> {
-    wrap("ERROR", &status_json(error), view)
 }

@@ -1,10 +1,13 @@
 //! What all writes share: server-owned metadata, field ownership, encoding, the compare-and-swap.
 
+use std::sync::Arc;
+
 use api::meta::v1::{ObjectMeta, Time};
-use api::{FieldErrors, StatusError};
+use api::{FieldErrors, Reason, StatusError};
 use bytes::Bytes;
 use kinds::Object;
 use kinds::apply::Owners;
+use parking_lot::Mutex;
 use serde_json::Value;
 use store::{Compare, DeleteRequest, KeyRange, Kv, Op, OpResponse, PutRequest, RangeRequest, Txn};
 
@@ -12,14 +15,17 @@ use super::call::Call;
 use super::{convert, select};
 use crate::cache::{Entry, store_error};
 use crate::effects::Claims;
+use crate::transport::negotiate::content_type;
 
 /// Who becomes owner of the fields that a write changes.
 #[derive(Clone, Debug)]
 pub enum Ownership {
     /// An update by this manager.
     Update(String),
-    /// Written into the object by apply.
-    Applied,
+    /// Written into the object by an apply to its scale.
+    Embedded,
+    /// Computed by apply, anew for each attempt.
+    Applied(Arc<Mutex<Option<Owners>>>),
     /// Nobody: the server itself makes the change that a binding or eviction entails. Admission has seen that call, and is not asked again.
     Keep,
 }
@@ -64,7 +70,19 @@ pub enum Put {
 }
 
 /// Stores `value` if the key is still at `expected` (0: absent), and with it what the object claims.
+/// An object that is too large loses its managedFields, unless it is applied: the next apply could not prune without them.
 pub async fn put(call: &Call, name: &str, value: Bytes, expected: i64, claims: &Claims) -> Result<Put, StatusError> {
+    match put_exactly(call, name, value.clone(), expected, claims).await {
+        Err(error) if error.is(Reason::RequestEntityTooLarge) && content_type(&call.headers) != super::patch::APPLY => {
+            let mut object = serde_json::from_slice(&value).map_err(StatusError::internal)?;
+            kinds::apply::take_listed(&mut object).ok_or(error)?;
+            put_exactly(call, name, object.to_string().into(), expected, claims).await
+        }
+        result => result,
+    }
+}
+
+async fn put_exactly(call: &Call, name: &str, value: Bytes, expected: i64, claims: &Claims) -> Result<Put, StatusError> {
     let (collection, source) = (select::collection(call)?, call.source()?);
     let (storage, path) = (&source.storage, call.key(name));
     let key = Bytes::copy_from_slice(path.as_bytes());

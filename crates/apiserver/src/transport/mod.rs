@@ -1,5 +1,6 @@
 //! HTTP and TLS: bodies, negotiation, responses, the listener. Must not know kinds.
 
+mod batched;
 pub mod body;
 mod certificates;
 pub mod edge;

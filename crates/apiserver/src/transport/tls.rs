@@ -123,7 +123,6 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
             Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, active)))
         }
     });
-    let io = TokioIo::new(stream);
     if is_h2 {
         let streams = core.options.connections.http2_max_streams_per_connection;
         let mut http2 = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -136,19 +135,22 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
             .initial_connection_window_size(1024 * 1024)
             .keep_alive_interval(Duration::from_secs(30))
             .keep_alive_timeout(Duration::from_secs(20));
-        let mut connection = pin!(http2.serve_connection(io, service));
-        tokio::select! {
-            ended = connection.as_mut() => return ended.map_err(|e| e.to_string()),
-            () = leaves.cancelled() => connection.as_mut().graceful_shutdown(),
-        }
-        connection.await.map_err(|e| e.to_string())
+        let serve = |stream| async move {
+            let mut connection = pin!(http2.serve_connection(TokioIo::new(stream), service));
+            tokio::select! {
+                ended = connection.as_mut() => return ended,
+                () = leaves.cancelled() => connection.as_mut().graceful_shutdown(),
+            }
+            connection.await
+        };
+        super::batched::run(stream, serve).await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
     } else {
         let mut http1 = hyper::server::conn::http1::Builder::new();
         // Without `pipeline_flush`: with it hyper takes all of an answer into memory, however little of it the client reads.
         http1.timer(TokioTimer::new());
         // A token of its own: it is looked at with every request, and all connections would share the lock of the server's.
         let stop = core.stop.child_token();
-        let mut connection = pin!(http1.serve_connection(io, service).with_upgrades());
+        let mut connection = pin!(http1.serve_connection(TokioIo::new(stream), service).with_upgrades());
         tokio::select! {
             ended = connection.as_mut() => return ended.map_err(|e| e.to_string()),
             () = stop.cancelled() => connection.as_mut().graceful_shutdown(),

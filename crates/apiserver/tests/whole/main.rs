@@ -9,6 +9,7 @@ mod connections;
 mod conversion;
 mod crds;
 mod definitions;
+mod encodings;
 mod encryption;
 mod extensions;
 mod fairness;

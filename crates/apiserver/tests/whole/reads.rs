@@ -69,11 +69,7 @@ async fn a_large_list_is_the_same_in_every_form() {
     let expected = unversioned(server.json(MAPS).await.1);
     assert_eq!(expected["items"].as_array().unwrap().len(), 3000);
     let (_, packed) = server.get(MAPS, PROTOBUF).await;
-    let mut unpacked = kinds::proto::to_value(&packed).unwrap();
-    // Items have no type there, as upstream's.
-    for item in unpacked["items"].as_array_mut().unwrap() {
-        (item["apiVersion"], item["kind"]) = (json!("v1"), json!("ConfigMap"));
-    }
+    let unpacked = kinds::proto::to_value(&packed).unwrap();
     assert!(unversioned(unpacked) == expected);
     let (_, yaml) = server.get(MAPS, "application/yaml").await;
     assert!(unversioned(yaml::value(str::from_utf8(&yaml).unwrap()).unwrap()) == expected);

@@ -162,7 +162,7 @@ pub fn differ_in_time_only(one: &Value, other: &Value) -> bool {
     let (Some(one), Some(other)) = (one.as_array(), other.as_array()) else { return false };
     let mut rest: Vec<&Value> = other.iter().collect();
     let mut is_there = |entry: &Value| {
-        let at = rest.iter().position(|other| super::same_but(entry, other, "time", |_, _| true));
+        let at = rest.iter().position(|other| super::same_but(entry, other, "time"));
         at.map(|at| rest.swap_remove(at)).is_some()
     };
     one.len() == other.len() && one.iter().all(&mut is_there)

@@ -7,6 +7,8 @@ mod set;
 mod typed;
 mod walk;
 
+use std::borrow::Cow;
+
 use api::meta::v1::StatusCause;
 use api::status::{Reason, StatusError};
 use codec::Part as _;
@@ -204,12 +206,26 @@ impl<'a> FieldManager<'a> {
 
     /// Applies a configuration to the stored object, which the pipeline then updates. `live` None: it is to be created.
     pub fn apply(&self, live: Option<&Value>, config: &Value, force: bool) -> Result<Value, ApplyError> {
+        let mut plain = live.cloned();
+        let stored = plain.as_mut().and_then(take_listed);
+        let (object, owners) = self.apply_to(plain.as_ref(), stored.as_ref(), config, force)?;
+        let mut object = object.into_owned();
+        put_owners(&mut object, owners.as_ref());
+        Ok(object)
+    }
+
+    /// As `apply`, with managedFields beside the objects. The result borrows `live` if that is unchanged, and `config` if it is the new object.
+    pub fn apply_to<'v>(
+        &self,
+        live: Option<&'v Value>,
+        stored: Option<&Owners>,
+        config: &'v Value,
+        force: bool,
+    ) -> Result<(Cow<'v, Value>, Option<Owners>), ApplyError> {
         self.check_config(config)?;
-        let mut plain = live.cloned().unwrap_or_else(|| Value::Object(Map::new()));
-        let stored = take_listed(&mut plain);
-        let mut entries = managers::decode(stored.as_ref()).ok_or(ApplyError::Managers)?;
-        if entries.is_empty() && live.is_some() {
-            let Comparison { added: mut own, modified, .. } = self.compare(&Value::Object(Map::new()), &plain);
+        let mut entries = managers::decode(stored).ok_or(ApplyError::Managers)?;
+        if let Some(live) = live.filter(|_| entries.is_empty()) {
+            let Comparison { added: mut own, modified, .. } = self.compare(&Value::Object(Map::new()), live);
             own.union(modified);
             managers::strip(&mut own);
             entries.push(self.entry(BEFORE_FIRST_APPLY, Operation::Update, &own));
@@ -217,16 +233,19 @@ impl<'a> FieldManager<'a> {
         let mut applied = self.fields_of(config)?;
         managers::strip(&mut applied);
         self.drop_unowned(&mut applied);
-        let forces = force || self.is_client_side_owned(&plain, config, &applied, &entries)?;
-        let (mut object, entries) = self.apply_set(&plain, config, &applied, entries, forces)?;
-        if self.manager == KUBECTL {
-            update_last_applied(&mut object, config);
+        let (mut object, entries) = match live {
+            Some(live) => {
+                let forces = force || self.is_client_side_owned(live, config, &applied, &entries)?;
+                self.apply_set(live, config, &applied, entries, forces)?
+            }
+            None => (Cow::Borrowed(config), vec![self.entry(self.manager, Operation::Apply, &applied)]),
+        };
+        if self.manager == KUBECTL && last_applied(&object).is_some() {
+            update_last_applied(object.to_mut(), config);
         }
-        put_owners(&mut object, managers::encode(entries).as_ref());
-        if let Some(live) = live {
-            keep_times(live, &mut object);
-        }
-        Ok(object)
+        let owners = managers::encode(entries);
+        let keeps_times = owners.as_ref() != stored && live == Some(&*object) && are_same(owners.as_ref(), stored);
+        Ok((object, if keeps_times { stored.cloned() } else { owners }))
     }
 
     fn check_config(&self, config: &Value) -> Result<(), ApplyError> {
@@ -256,19 +275,27 @@ impl<'a> FieldManager<'a> {
         })
     }
 
-    fn apply_set<'v>(
+    fn apply_set<'v, 'o>(
         &'v self,
-        live: &Value,
+        live: &'o Value,
         config: &Value,
         applied: &Set,
         mut entries: Vec<Manager<'v>>,
         force: bool,
-    ) -> Result<(Value, Vec<Manager<'v>>), ApplyError> {
-        let merged = walk::merge(self.schema, Some(live), config);
+    ) -> Result<(Cow<'o, Value>, Vec<Manager<'v>>), ApplyError> {
         let mut entry = self.entry(self.manager, Operation::Apply, applied);
         let last = entries.iter().position(|known| known.is_same(&entry)).map(|at| entries.remove(at));
-        let before = last.as_ref().map(Manager::set).unwrap_or_default();
-        let object = if before.is_empty() { merged } else { self.prune(&merged, config, &entries, &before) };
+        // With the same fields as last time there is nothing to prune.
+        let before = last.as_ref().filter(|last| last.fields != entry.fields).map(Manager::set).filter(|before| before != applied);
+        if before.is_none() && walk::contains(self.schema, live, config) {
+            entry.time = last.map_or(entry.time, |last| last.time);
+            entries.push(entry);
+            return Ok((Cow::Borrowed(live), entries));
+        }
+        let mut object = walk::merge(self.schema, Some(live), config);
+        if let Some(before) = before.as_ref().filter(|before| !before.is_empty()) {
+            object = self.prune(&object, config, &entries, before);
+        }
         let Comparison { added: mut changed, modified, removed } = self.compare(live, &object);
         changed.union(modified);
         let conflicts = conflicts(&entries, &changed);
@@ -277,11 +304,11 @@ impl<'a> FieldManager<'a> {
         }
         managers::subtract(&mut entries, &changed);
         managers::subtract(&mut entries, &removed);
-        if let Some(last) = last.filter(|_| *live == object && before == *applied) {
+        if let Some(last) = last.filter(|_| before.is_none() && *live == object) {
             entry.time = last.time;
         }
         entries.push(entry);
-        Ok((object, entries))
+        Ok((Cow::Owned(object), entries))
     }
 
     /// Drops what this manager applied before and no longer does, unless another manager has it, by apply or by update.
@@ -299,11 +326,11 @@ impl<'a> FieldManager<'a> {
 
     /// Whether an apply by kubectl conflicts only where its own client-side apply is the owner by the annotation.
     fn is_client_side_owned(&self, live: &Value, config: &Value, applied: &Set, entries: &[Manager<'_>]) -> Result<bool, ApplyError> {
-        if self.manager != KUBECTL {
+        if self.manager != KUBECTL || last_applied(live).is_none() {
             return Ok(false);
         }
         let Err(ApplyError::Conflict(_)) = self.apply_set(live, config, applied, entries.to_vec(), false) else { return Ok(false) };
-        let annotation = live.get("metadata").and_then(|m| m.get("annotations")).and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
+        let annotation = last_applied(live).and_then(Value::as_str);
         let Some(last) = annotation.and_then(|text| serde_json::from_str::<Value>(text).ok()) else { return Ok(false) };
         if last.get("apiVersion").and_then(Value::as_str) != Some(self.api_version) {
             return Ok(false);
@@ -405,27 +432,14 @@ pub fn are_same(one: Option<&Owners>, other: Option<&Owners>) -> bool {
     one == other || values().is_some_and(|(one, other)| managers::differ_in_time_only(&one, &other))
 }
 
-/// Where nothing else is new, the object gets the old list.
-fn keep_times(old: &Value, new: &mut Value) {
-    let (Some(was), Some(is)) = (managed_fields(old), managed_fields(new)) else { return };
-    if was != is && managers::differ_in_time_only(is, was) && same_but_managers(old, new) {
-        new["metadata"]["managedFields"] = was.clone();
-    }
-}
-
-fn same_but_managers(old: &Value, new: &Value) -> bool {
-    same_but(old, new, "metadata", |old, new| same_but(old, new, "managedFields", |_, _| true))
-}
-
-/// Whether two objects are equal but for one field, which is compared in its own way where both have it.
-fn same_but(old: &Value, new: &Value, name: &str, same: impl Fn(&Value, &Value) -> bool) -> bool {
+/// Whether two objects are equal but for one field.
+fn same_but(old: &Value, new: &Value, name: &str) -> bool {
     let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return old == new };
-    let others = |map: &Map<String, Value>| map.len() - usize::from(map.contains_key(name));
-    let is_same = match (old.get(name), new.get(name)) {
-        (Some(old), Some(new)) => same(old, new),
-        _ => true,
-    };
-    is_same && others(old) == others(new) && old.iter().all(|(key, value)| key == name || new.get(key) == Some(value))
+    old.iter().filter(|(key, _)| *key != name).eq(new.iter().filter(|(key, _)| *key != name))
+}
+
+fn last_applied(object: &Value) -> Option<&Value> {
+    object.get("metadata")?.get("annotations")?.get(LAST_APPLIED)
 }
 
 /// Keeps client-side apply's annotation true where it is in use.

@@ -415,3 +415,23 @@ fn deployment_of(mut value: Value) -> Value {
     }
     deployment(value)
 }
+
+#[test]
+fn the_shortcuts_of_apply_agree_with_merging_and_pruning() {
+    let mut contained = 0;
+    crate::fuzz::samples(|row, [config, other]| {
+        let schema = row.schema()?;
+        let fields = walk::field_set(schema, config).ok()?;
+        let merged = walk::merge(schema, Some(other), config);
+        assert_eq!(walk::merge(schema, Some(&json!({})), config), *config);
+        assert_eq!(FieldManager { schema, ..manager("a", 0) }.prune(&merged, config, &[], &fields), merged);
+        for live in
+            [other, &merged, &walk::merge(schema, Some(config), other)].into_iter().filter(|live| walk::contains(schema, live, config))
+        {
+            assert_eq!(walk::merge(schema, Some(live), config), *live, "{config}");
+            contained += usize::from(live != config);
+        }
+        Some(())
+    });
+    assert!(contained > 100, "{contained}");
+}

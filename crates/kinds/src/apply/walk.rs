@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use codec::View;
+use codec::text::write_name;
 use hashbrown::{HashMap, HashSet};
 use serde_json::{Map, Value};
 
@@ -46,20 +48,19 @@ fn element(merge: Merge<'_>, item: &Value) -> Option<Element> {
             // A key that Go always writes has its zero for a default: that it is missing is for validation to say.
             let zero = |name: &str| match keys {
                 Keys::Built { item: Some(facts), .. } if item.is_object() => {
-                    facts.field(name).filter(|field| field.is_value).map(|field| field.shape.zero().clone())
+                    facts.field(name).filter(|field| field.is_value).map(|field| field.shape.zero())
                 }
                 _ => None,
             };
-            let mut fields: Vec<(&str, Value)> =
+            let mut fields: Vec<(&str, &Value)> =
                 keys.values(item).filter_map(|(name, value)| Some((name, value.or_else(|| zero(name))?))).collect();
             if fields.is_empty() {
                 return None;
             }
             fields.sort_unstable_by_key(|(name, _)| *name);
-            let mut text = String::from("{");
-            for (at, (name, value)) in fields.iter().enumerate() {
-                let comma = if at == 0 { "" } else { "," };
-                text.push_str(&format!("{comma}\"{name}\":{value}"));
+            let mut text = String::with_capacity(48) + "{";
+            for (name, value) in fields {
+                value.as_str().map_or(View::Json(value), View::Text).write(write_name(&mut text, name));
             }
             Some(Element::new(b'k', text + "}"))
         }
@@ -195,6 +196,10 @@ pub fn field_set(schema: Schema<'_>, value: &Value) -> Result<Set, Undeclared> {
     let mut walk = FieldSetWalk { checks_atomic: true, ..FieldSetWalk::default() };
     let mut found = Set::default();
     walk.value(schema, value, &mut found);
+    if !walk.errors.is_empty() {
+        walk = FieldSetWalk { checks_atomic: true, tracks_keys: true, ..FieldSetWalk::default() };
+        walk.value(schema, value, &mut Set::default());
+    }
     match walk.errors.as_slice() {
         [] => Ok(found),
         [error] => Err(Undeclared(error.clone())),
@@ -216,6 +221,8 @@ struct FieldSetWalk {
     errors: Vec<String>,
     /// Off for stored objects, whose errors nobody reads.
     checks_atomic: bool,
+    /// Whether paths name list items. That is costly, so only a second walk after an error does it.
+    tracks_keys: bool,
 }
 
 impl FieldSetWalk {
@@ -281,7 +288,11 @@ impl FieldSetWalk {
                 let mut below = Set::default();
                 let is_leaf = self.value(below_schema, item, &mut below);
                 let is_bare = item.is_null() || item.as_object().is_some_and(Map::is_empty);
-                found.attach(Element::field(name.clone()), below, is_leaf || is_bare || !is_named);
+                let element = match below_schema {
+                    Schema::Built { field: Some(field), .. } => Element::field(field.name),
+                    _ => Element::field(name.clone()),
+                };
+                found.attach(element, below, is_leaf || is_bare || !is_named);
             } else {
                 self.error("field not declared in schema");
             }
@@ -301,7 +312,7 @@ impl FieldSetWalk {
                 continue;
             }
             let mark = self.path.len();
-            self.path.push_str(&key.to_string());
+            self.path.extend(self.tracks_keys.then(|| key.to_string()));
             let mut below = Set::default();
             self.value(schema.item(), item, &mut below);
             self.path.truncate(mark);
@@ -354,12 +365,39 @@ pub fn with_named_fields(schema: Schema<'_>, set: &Set) -> Set {
     filled
 }
 
+/// Whether `merge` is sure to leave `live` unchanged. `config` has passed `field_set`, so its keys are unique.
+pub fn contains(schema: Schema<'_>, live: &Value, config: &Value) -> bool {
+    if !config.is_object() && !config.is_array() {
+        return live == config;
+    }
+    match (way(schema, [Some(live), Some(config)]), live, config) {
+        (Way::Object, Value::Object(live), Value::Object(config)) => {
+            config.iter().all(|(name, value)| live.get(name).is_some_and(|live| contains(child(schema, name).0, live, value)))
+        }
+        (Way::List(Merge::Keyed(_)), Value::Array(live), Value::Array(config)) if live == config => {
+            config.iter().all(|item| contains(schema.item(), item, item))
+        }
+        (Way::List(keys), Value::Array(live), Value::Array(config)) => {
+            let mut wanted = config.iter().map(|item| (element(keys, item), item)).peekable();
+            let mut seen = HashSet::with_capacity(live.len());
+            let is_contained = live.iter().all(|item| {
+                let key = element(keys, item);
+                let counterpart = wanted.next_if(|wanted| wanted.0 == key);
+                seen.insert(key) && counterpart.is_none_or(|(_, wanted)| contains(schema.item(), item, wanted))
+            });
+            is_contained && wanted.next().is_none()
+        }
+        _ => live == config,
+    }
+}
+
 /// `live` with all that `config` says.
 pub fn merge(schema: Schema<'_>, live: Option<&Value>, config: &Value) -> Value {
     let Some(live) = live else { return config.clone() };
     match (way(schema, [Some(live), Some(config)]), live, config) {
         (Way::Object, Value::Object(live), Value::Object(config)) => {
-            let mut merged = live.clone();
+            let untouched = live.iter().filter(|(name, _)| !config.contains_key(*name));
+            let mut merged: Map<_, _> = untouched.map(|(name, value)| (name.clone(), value.clone())).collect();
             for (name, value) in config {
                 let (below, _) = child(schema, name);
                 let value = merge(below, live.get(name), value);

@@ -2,6 +2,7 @@
 
 pub mod duration;
 pub mod replicas;
+pub mod template;
 
 use std::collections::BTreeMap;
 

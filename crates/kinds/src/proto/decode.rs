@@ -70,7 +70,7 @@ fn field_value(field: &'static Field, wire: Wire<'_>, found: &mut Object, depth:
 }
 
 /// Whether Go's JSON would not have this zero.
-fn is_left_out(field: &Field, value: &Value) -> bool {
+pub(super) fn is_left_out(field: &Field, value: &Value) -> bool {
     match value {
         Value::String(text) => field.omits_zero && text.is_empty(),
         Value::Bool(false) => field.omits_zero,
@@ -79,7 +79,7 @@ fn is_left_out(field: &Field, value: &Value) -> bool {
     }
 }
 
-fn entry(of: Shape, wire: Wire<'_>, depth: usize) -> Result<(String, Value)> {
+pub(super) fn entry(of: Shape, wire: Wire<'_>, depth: usize) -> Result<(String, Value)> {
     let (mut key, mut value) = (String::new(), None);
     for part in Fields(wire.bytes()?) {
         match part? {
@@ -109,7 +109,7 @@ fn entry(of: Shape, wire: Wire<'_>, depth: usize) -> Result<(String, Value)> {
 }
 
 /// One scalar or message. None: an absent time.
-fn single(shape: Shape, wire: Wire<'_>, depth: usize) -> Result<Option<Value>> {
+pub(super) fn single(shape: Shape, wire: Wire<'_>, depth: usize) -> Result<Option<Value>> {
     Ok(Some(match shape {
         Shape::String => wire.text()?.into(),
         Shape::Bytes => STANDARD.encode(wire.bytes()?).into(),

@@ -38,7 +38,7 @@ fn fields(mut present: &[(&'static Field, &Value)], level: usize, writer: &mut W
     Ok(())
 }
 
-fn field_value(field: &'static Field, number: u32, value: &Value, writer: &mut Writer, depth: usize) -> Result<()> {
+pub(super) fn field_value(field: &'static Field, number: u32, value: &Value, writer: &mut Writer, depth: usize) -> Result<()> {
     let mismatch = |expected| ProtoError::Mismatch { field: field.name, expected };
     match field.shape {
         Shape::List(item) => {
@@ -67,7 +67,14 @@ fn map_value(name: &'static str, shape: Shape, value: &Value, entry: &mut Writer
     entry.message(2, |items| list.iter().try_for_each(|value| scalar_or_message(name, *item, 1, value, items, depth)))
 }
 
-fn scalar_or_message(name: &'static str, shape: Shape, number: u32, value: &Value, writer: &mut Writer, depth: usize) -> Result<()> {
+pub(super) fn scalar_or_message(
+    name: &'static str,
+    shape: Shape,
+    number: u32,
+    value: &Value,
+    writer: &mut Writer,
+    depth: usize,
+) -> Result<()> {
     let mismatch = |expected| ProtoError::Mismatch { field: name, expected };
     if value.is_null() {
         // An item or a map's value that is none: an empty message.

@@ -3,17 +3,19 @@
 
 mod decode;
 mod encode;
-mod list;
+pub mod framing;
+mod from_text;
+mod to_text;
 pub mod wire;
 
 use std::borrow::Cow;
 
+use codec::Cursor;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use crate::facts::{self, TypeFacts};
-pub use list::ListForm;
 use wire::{Fields, Malformed, Wire, Writer};
 
 /// What a body starts with, before a `runtime.Unknown`.
@@ -57,6 +59,9 @@ pub fn is_known(api_version: &str, kind: &str) -> bool {
 
 /// The JSON of a body in protobuf, with apiVersion and kind.
 pub fn to_json(bytes: &[u8]) -> Result<Vec<u8>, ProtoError> {
+    if let Some(text) = to_text::body(bytes) {
+        return Ok(text.into_bytes());
+    }
     let value = to_value(bytes)?;
     serde_json::to_vec(&value).map_err(|e| ProtoError::Json(e.to_string()))
 }
@@ -147,24 +152,45 @@ struct Body<'a> {
 /// The protobuf form of an object or list in JSON.
 pub fn from_json(json: &[u8]) -> Result<Vec<u8>, ProtoError> {
     let body: Body<'_> = parse(json)?;
-    let message = message_of(&body.api_version, &body.kind)
-        .ok_or_else(|| ProtoError::UnknownKind { api_version: body.api_version.to_string(), kind: body.kind.to_string() })?;
+    let kind = (&*body.api_version, &*body.kind);
+    let message = message(kind, json)?;
+    let mut out = Vec::with_capacity(message.len() + 128);
+    framing::head(kind, message.len(), &mut out);
+    out.extend(message);
+    out.extend_from_slice(framing::TAIL);
+    Ok(out)
+}
+
+/// The same without the envelope, for well-formed JSON of a known kind.
+pub fn message((api_version, kind): (&str, &str), json: &[u8]) -> Result<Vec<u8>, ProtoError> {
+    let unknown = || ProtoError::UnknownKind { api_version: api_version.to_owned(), kind: kind.to_owned() };
     let mut writer = Writer(Vec::with_capacity(json.len()));
-    writer.0.extend_from_slice(PREFIX);
-    writer.message::<ProtoError>(1, |type_meta| {
-        type_meta.text(1, &body.api_version);
-        type_meta.text(2, &body.kind);
-        Ok(())
-    })?;
-    writer.message(2, |raw| match message {
-        Message::Object(facts) => encode::object(facts, &parse(json)?, raw, 0),
-        Message::Metadata => encode::metadata(&body.metadata, raw),
-        Message::List(item) => encode::list(&body, raw, |value, writer| encode::object(item, &parse(value)?, writer, 0)),
-        Message::MetadataList => encode::list(&body, raw, |value, writer| encode::metadata(&parse::<Body<'_>>(value)?.metadata, writer)),
-    })?;
-    writer.text(3, "");
-    writer.text(4, "");
+    write_message(message_of(api_version, kind).ok_or_else(unknown)?, json, &mut writer)?;
     Ok(writer.0)
+}
+
+/// The message of a PartialObjectMetadata, from the JSON of its metadata.
+pub fn metadata_message(metadata: &[u8]) -> Result<Vec<u8>, ProtoError> {
+    let mut writer = Writer(Vec::with_capacity(metadata.len()));
+    writer.message(1, |writer| write_message(Message::Object(object_meta()), metadata, writer))?;
+    Ok(writer.0)
+}
+
+fn write_message(message: Message, json: &[u8], writer: &mut Writer) -> Result<(), ProtoError> {
+    let item = match message {
+        Message::Object(facts) => {
+            let start = writer.0.len();
+            if Cursor::of(json).and_then(|mut from| from_text::object(facts, &mut from, writer)).is_some() {
+                return Ok(());
+            }
+            writer.0.truncate(start);
+            return encode::object(facts, &parse(json)?, writer, 0);
+        }
+        Message::Metadata => return encode::metadata(&parse::<Body<'_>>(json)?.metadata, writer),
+        Message::List(facts) => Message::Object(facts),
+        Message::MetadataList => Message::Metadata,
+    };
+    encode::list(&parse(json)?, writer, |json, writer| write_message(item, json, writer))
 }
 
 /// As `from_json`, from a tree.
@@ -174,19 +200,6 @@ pub fn from_value(value: &Value) -> Result<Vec<u8>, ProtoError> {
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, ProtoError> {
     serde_json::from_slice(json).map_err(|e| ProtoError::Json(e.to_string()))
-}
-
-/// A frame of a watch in protobuf: its length in four bytes, then a WatchEvent around the object's bytes (`from_json`'s).
-pub fn watch_frame(event: &str, object: &[u8]) -> Vec<u8> {
-    let mut writer = Writer(vec![0; 4]);
-    writer.text(1, event);
-    let Ok(()) = writer.message::<std::convert::Infallible>(2, |raw| {
-        raw.bytes(1, object);
-        Ok(())
-    });
-    let length = u32::try_from(writer.0.len() - 4).unwrap_or(u32::MAX);
-    writer.0[..4].copy_from_slice(&length.to_be_bytes());
-    writer.0
 }
 
 fn message_of(api_version: &str, kind: &str) -> Option<Message> {

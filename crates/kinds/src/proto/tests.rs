@@ -112,11 +112,14 @@ fn a_list_in_pieces_is_the_same_as_in_one() {
     let check = |api_version: &str, kind: &str, items: &[Value]| {
         let metadata = json!({"resourceVersion": "7", "remainingItemCount": 300});
         let whole = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "items": items});
-        let (form, mut body) = (ListForm::of(api_version, kind).unwrap(), Vec::new());
+        let (mut head, mut body) = (Vec::new(), Vec::new());
         for item in items {
-            form.item(item.to_string().as_bytes(), &mut body).unwrap();
+            let message = message((api_version, kind.trim_end_matches("List")), item.to_string().as_bytes()).unwrap();
+            framing::item_head(message.len(), &mut body);
+            body.extend(message);
         }
-        let pieces = [form.head(&metadata, body.len() as u64).unwrap(), body, form.tail()].concat();
+        framing::list_head((api_version, kind), &metadata, body.len(), &mut head).unwrap();
+        let pieces = [&head, &body, framing::TAIL].concat();
         assert_eq!(pieces, from_value(&whole).unwrap(), "{kind}");
     };
     let object = |name: String| json!({"metadata": {"name": name}, "data": {"a": "b".repeat(300)}});
@@ -124,16 +127,55 @@ fn a_list_in_pieces_is_the_same_as_in_one() {
     check("v1", "ConfigMapList", &objects);
     check("v1", "ConfigMapList", &[]);
     check("meta.k8s.io/v1", "PartialObjectMetadataList", &objects);
-    assert!(ListForm::of("example.com/v1", "ThingList").is_err());
 }
 
 #[test]
 fn a_watch_frame_starts_with_its_length() {
-    let frame = watch_frame("ADDED", b"k8s\0");
+    let mut frame = Vec::new();
+    framing::watch_event("ADDED", &mut frame, |out| std::io::Write::write_all(out, PREFIX)).unwrap();
     assert_eq!(frame[..4], u32::try_from(frame.len() - 4).unwrap().to_be_bytes());
     let parts: Vec<_> = Fields(&frame[4..]).collect::<Result<_, _>>().unwrap();
     assert_eq!(parts[0], (1, Wire::Bytes(b"ADDED")));
     assert_eq!(parts[1], (2, Wire::Bytes(b"\x0a\x04k8s\0")));
+}
+
+#[test]
+fn text_is_encoded_like_its_tree() {
+    let seen = crate::fuzz::samples(|row, [value, _]| {
+        let facts = row.schema()?.facts()?;
+        let mut object = row.from_value(value).ok();
+        let stored = object.as_mut().and_then(|object| crate::written::bytes(object.as_ref(), row.schema(), None));
+        for json in stored.into_iter().chain([value.to_string().into_bytes()]) {
+            let (mut fast, mut general) = (Writer::default(), Writer::default());
+            let expected = encode::object(facts, &parse(&json).ok()?, &mut general, 0).ok().map(|()| general.0);
+            assert_eq!(from_text::object(facts, &mut Cursor::of(&json)?, &mut fast).map(|()| fast.0), expected, "{value}");
+        }
+        object.map(drop)
+    });
+    assert!(seen > 1000, "{seen}");
+    for odd in [r#"{"data":{"b":"","a":""}}"#, r#"{"data":{"a":"1","a":"2"}}"#, r#"{"immutable":true,"immutable":null}"#] {
+        let normal = parse::<Value>(odd.as_bytes()).unwrap().to_string();
+        assert_eq!(message(("v1", "ConfigMap"), odd.as_bytes()), message(("v1", "ConfigMap"), normal.as_bytes()));
+    }
+}
+
+#[test]
+fn messages_and_damaged_ones_are_decoded_like_their_trees() {
+    use rand::{Rng, SeedableRng};
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    let seen = crate::fuzz::samples(|row, [value, _]| {
+        let bytes = from_value(&row.from_value(value).ok()?.to_value()).ok()?;
+        // `Cursor::value` refuses repeated keys.
+        let fast = |bytes: &[u8]| to_text::body(bytes).map(|text| Cursor::new(&text).value().unwrap());
+        assert_eq!(fast(&bytes), to_value(&bytes).ok());
+        for _ in 0..8 {
+            let mut damaged = bytes.clone();
+            damaged[random.random_range(0..bytes.len())] ^= 1 << random.random_range(0..8);
+            assert!(fast(&damaged).is_none_or(|value| Ok(value) == to_value(&damaged)), "{damaged:?}");
+        }
+        Some(())
+    });
+    assert!(seen > 1000, "{seen}");
 }
 
 proptest! {
@@ -195,7 +237,7 @@ fn spec_objects_transcode() {
         }
         checked += 1;
         let json = without_unknown(json);
-        let decoded = to_value(&std::fs::read(&path).unwrap());
+        let decoded = to_json(&std::fs::read(&path).unwrap()).and_then(|json| parse::<Value>(&json));
         if decoded.as_ref() != Ok(&json) {
             failures.push(format!("{}: decoded {decoded:?}\nexpected {json}", path.display()));
         }

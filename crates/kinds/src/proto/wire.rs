@@ -139,13 +139,26 @@ impl Writer {
 
     /// Writes a nested message in place: its length is put before it once it is known.
     pub fn message<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<(), E>) -> Result<(), E> {
-        self.raw_varint(u64::from(number) << 3 | 2);
-        let start = self.0.len();
-        write(self)?;
-        let mut length = Self::default();
-        length.raw_varint((self.0.len() - start) as u64);
-        self.0.splice(start..start, length.0);
-        Ok(())
+        let start = self.open(number);
+        write(self).map(|()| self.close(start))
+    }
+
+    /// Begins a nested message with room for a one-byte length. The result is for `close`.
+    pub(super) fn open(&mut self, number: u32) -> usize {
+        self.start(number, 0);
+        self.0.len()
+    }
+
+    pub(super) fn close(&mut self, start: usize) {
+        let end = self.0.len();
+        let length = end - start;
+        self.0[start - 1] = length as u8;
+        if length >= 0x80 {
+            self.0[start - 1] |= 0x80;
+            self.raw_varint(length as u64 >> 7);
+            let added = self.0.len() - end;
+            self.0[start..].rotate_right(added);
+        }
     }
 }
 

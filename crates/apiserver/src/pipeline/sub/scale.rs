@@ -29,20 +29,20 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
     let ownership = Ownership::Update(call.field_manager());
     let updated = if call.verb == "patch" {
         let patch = Patch::read(call, bytes)?;
-        let is_apply = matches!(patch, Patch::Apply(_)) && call.query.text("fieldManager").is_some();
+        let is_apply = matches!(patch, Patch::Apply { .. }) && call.query.text("fieldManager").is_some();
         let make = &mut move |call: &mut Call, current: &Current| {
             let now = scale_of(current.object.object(), call.resource.row.scale()).encode_value();
             let wanted = match &patch {
-                Patch::Apply(config) => kinds::patch::json_merge(&now, config.to_string().as_bytes())?,
+                Patch::Apply { config, .. } => kinds::patch::json_merge(&now, config.to_string().as_bytes())?,
                 plain => plain.to(&now, "io.k8s.api.autoscaling.v1.Scale")?,
             };
             let mut object = scaled(call, current, decode(call, wanted)?)?;
-            if let (Patch::Apply(config), true) = (&patch, is_apply) {
+            if let (Patch::Apply { config, .. }, true) = (&patch, is_apply) {
                 object["metadata"]["managedFields"] = owners_after(call, current, config)?;
             }
             call.resource.row.from_value(&object).map_err(StatusError::internal)
         };
-        update_with(call, make, if is_apply { Ownership::Applied } else { ownership }).await?
+        update_with(call, make, if is_apply { Ownership::Embedded } else { ownership }).await?
     } else {
         let wanted: Scale = body::typed(call, bytes, API_VERSION, "Scale")?;
         let make = &mut |call: &mut Call, current: &Current| {
@@ -72,7 +72,8 @@ fn owners_after(call: &Call, current: &Current, scale: &Value) -> Result<Value, 
     config["kind"] = call.info().kind.into();
     let mut live = current.object.to_value();
     kinds::apply::put_owners(&mut live, current.object.owners());
-    Ok(ownership::apply(call, Some(&live), &config, &call.field_manager())?["metadata"]["managedFields"].take())
+    Ok(ownership::applier(call, &call.field_manager())?.apply(Some(&live), &config, call.query.flag("force"))?["metadata"]["managedFields"]
+        .take())
 }
 
 /// What a patch has made of a Scale. With another kind it is refused as what does not convert (apimachinery/pkg/runtime/scheme.go, conversion/converter.go).

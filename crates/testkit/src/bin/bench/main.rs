@@ -1,6 +1,7 @@
 //! Speed and size of a real cluster, and of `oxikube etcd` beside a real etcd, each figure beside its target.
 //! `bench --binary target/release/oxikube [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | why | limit | etcd [PHASE]]`.
 
+mod api;
 mod checks;
 mod churn;
 mod disposable;
@@ -101,6 +102,7 @@ fn run(arguments: &[String]) -> Result<()> {
     let binary = binary.canonicalize().with_context(|| format!("{}: build it first", binary.display()))?;
     match filter {
         [] => {
+            api::run(&binary, "")?;
             etcd::run(&binary, "")?;
             cluster(&binary, "")?;
             server::run(&binary)?;
@@ -111,6 +113,8 @@ fn run(arguments: &[String]) -> Result<()> {
             services::run(&binary)?;
             hollow::run(&binary, 1)
         }
+        [part] if part == "api" => api::run(&binary, ""),
+        [part, scenario] if part == "api" => api::run(&binary, scenario),
         [part] if part == "cluster" => cluster(&binary, ""),
         [part, step] if part == "cluster" && STEPS.iter().any(|(name, _)| name == step) => cluster(&binary, step),
         [part] if part == "server" => server::run(&binary),
@@ -131,7 +135,7 @@ fn run(arguments: &[String]) -> Result<()> {
         [part] if part == "etcd" => etcd::run(&binary, ""),
         [part, phase] if part == "etcd" => etcd::run(&binary, phase),
         _ => bail!(
-            "usage: bench [--binary FILE] [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | why | limit | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
+            "usage: bench [--binary FILE] [api [one|three|large|crds] | cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | why | limit | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
         ),
     }
 }

@@ -1,0 +1,134 @@
+//! An HTTP/2 client with the flow-control windows of Go's. It decodes nothing, because it shares the CPUs with the servers.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use http::Method;
+use serde_json::Value;
+
+pub const JSON: &str = "application/json";
+pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+
+#[derive(Clone)]
+pub struct Request {
+    method: Method,
+    path: String,
+    headers: Vec<(&'static str, &'static str)>,
+    body: Bytes,
+}
+
+impl Request {
+    pub fn get(path: impl Into<String>, accept: &'static str) -> Self {
+        Self { method: Method::GET, path: path.into(), headers: vec![("accept", accept)], body: Bytes::new() }
+    }
+
+    pub fn post(path: impl Into<String>, media: &'static str, body: impl Into<Bytes>) -> Self {
+        Self { method: Method::POST, body: body.into(), ..Self::get(path, media) }.with("content-type", media)
+    }
+
+    pub fn patch(path: impl Into<String>, media: &'static str, body: &Value) -> Self {
+        Self { method: Method::PATCH, body: body.to_string().into(), ..Self::get(path, JSON) }.with("content-type", media)
+    }
+
+    pub fn with(mut self, header: &'static str, value: &'static str) -> Self {
+        self.headers.push((header, value));
+        self
+    }
+}
+
+/// One connection. Clones share it.
+#[derive(Clone)]
+pub struct Client(h2::client::SendRequest<Bytes>);
+
+impl Client {
+    pub async fn connect(port: u16, tls: Arc<rustls::ClientConfig>) -> Result<Self> {
+        let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
+        socket.set_nodelay(true)?;
+        let socket = tokio::io::BufReader::with_capacity(128 << 10, socket);
+        let stream = tokio_rustls::TlsConnector::from(tls).connect("kubernetes".try_into()?, socket).await?;
+        let mut settings = h2::client::Builder::new();
+        let (sender, connection) = settings.initial_window_size(4 << 20).initial_connection_window_size(1 << 30).handshake(stream).await?;
+        tokio::spawn(connection);
+        Ok(Self(sender))
+    }
+
+    /// Fails unless the status is 2xx.
+    pub async fn open(&self, request: &Request) -> Result<Body> {
+        let head = http::Request::builder().method(&request.method).uri(format!("https://kubernetes{}", request.path));
+        let head = request.headers.iter().fold(head.header("user-agent", "bench"), |head, (name, value)| head.header(*name, *value));
+        let (response, mut stream) = self.0.clone().ready().await?.send_request(head.body(())?, request.body.is_empty())?;
+        if !request.body.is_empty() {
+            stream.send_data(request.body.clone(), true)?;
+        }
+        let (head, body) = response.await?.into_parts();
+        if !head.status.is_success() {
+            bail!("{} {}: {}: {}", request.method, request.path, head.status, String::from_utf8_lossy(&Body(body).collect().await?));
+        }
+        Ok(Body(body))
+    }
+
+    /// Reads the whole response, and returns only its first kilobyte.
+    pub async fn drain(&self, request: &Request) -> Result<Vec<u8>> {
+        let (mut body, mut start) = (self.open(request).await?, Vec::new());
+        while let Some(chunk) = body.next().await? {
+            start.extend_from_slice(&chunk[..chunk.len().min(1024 - start.len())]);
+        }
+        Ok(start)
+    }
+
+    pub async fn bytes(&self, request: &Request) -> Result<Vec<u8>> {
+        self.open(request).await?.collect().await
+    }
+
+    pub async fn json(&self, path: &str) -> Result<Value> {
+        Ok(serde_json::from_slice(&self.bytes(&Request::get(path, JSON)).await?)?)
+    }
+}
+
+pub struct Body(h2::RecvStream);
+
+impl Body {
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        let Some(chunk) = self.0.data().await.transpose()? else { return Ok(None) };
+        self.0.flow_control().release_capacity(chunk.len())?;
+        Ok(Some(chunk))
+    }
+
+    async fn collect(mut self) -> Result<Vec<u8>> {
+        let mut all = Vec::new();
+        while let Some(chunk) = self.next().await? {
+            all.extend_from_slice(&chunk);
+        }
+        Ok(all)
+    }
+
+    /// Reads `count` watch events, which are lines or length-prefixed messages, and returns the last one.
+    pub async fn events(&mut self, count: usize, media: &str) -> Result<Vec<u8>> {
+        let (mut seen, mut last, mut prefix, mut left) = (0, Vec::new(), Vec::new(), 0);
+        while seen < count {
+            let chunk = self.next().await?.with_context(|| format!("the watch ended after {seen} of {count} events"))?;
+            let mut rest = &chunk[..];
+            while !rest.is_empty() && seen < count {
+                if media == PROTOBUF && left == 0 {
+                    prefix.extend(rest.split_off_first());
+                    if let Ok(length) = prefix[..].try_into() {
+                        left = u32::from_be_bytes(length) as usize;
+                        prefix.clear();
+                    }
+                    continue;
+                }
+                let end = match media {
+                    PROTOBUF => Some(left).filter(|left| *left <= rest.len()),
+                    _ => memchr::memchr(b'\n', rest).map(|at| at + 1),
+                };
+                let (part, after) = rest.split_at(end.unwrap_or(rest.len()));
+                if seen + 1 == count {
+                    last.extend_from_slice(part);
+                }
+                (rest, left, seen) = (after, left.saturating_sub(part.len()), seen + usize::from(end.is_some()));
+            }
+        }
+        Ok(last)
+    }
+}

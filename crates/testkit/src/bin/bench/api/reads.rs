@@ -1,0 +1,145 @@
+//! Gets, lists and watches. Responses are checked outside the timed turns.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::{try_join, try_join_all};
+use prost::Message;
+use serde_json::json;
+
+use super::client::{Client, JSON, PROTOBUF, Request};
+use super::measure::{Sides, TURNS, WORKERS, repeat, send_all, timed};
+use super::servers::Servers;
+use super::{MEDIA, PODS, WIDGETS, objects};
+
+const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
+const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+const METADATA_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+const LISTERS: usize = 3;
+const PAGE: usize = 500;
+const WATCHERS: usize = 100;
+const UPDATES: usize = 200;
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    memchr::memmem::find(bytes, text.as_bytes()).is_some()
+}
+
+/// A protobuf envelope, list or object: each has its metadata in field 1 and its content in field 2.
+#[derive(Message)]
+struct Parts {
+    #[prost(bytes, tag = "1")]
+    first: Vec<u8>,
+    #[prost(bytes, repeated, tag = "2")]
+    second: Vec<Vec<u8>>,
+}
+
+#[derive(serde::Deserialize)]
+struct List {
+    #[serde(alias = "rows")]
+    items: Vec<Box<serde_json::value::RawValue>>,
+}
+
+/// The list must have every object, in order.
+fn check_list(body: &[u8], count: usize) -> Result<()> {
+    let items = match body.strip_prefix(b"k8s\0") {
+        Some(envelope) => Parts::decode(&Parts::decode(envelope)?.second.concat()[..])?.second,
+        None => serde_json::from_slice::<List>(body)?.items.iter().map(|item| item.get().into()).collect(),
+    };
+    ensure!(items.len() == count, "the list has {} of {count} items", items.len());
+    for (item, name) in items.iter().zip((0..count).map(objects::name).collect::<BTreeSet<_>>()) {
+        ensure!(contains(item, &name) && contains(item, "f:image"), "the list lacks {name} or its managedFields");
+    }
+    Ok(())
+}
+
+/// Must run before any other read, which would fill the cache of encodings.
+pub async fn lists(sides: &Sides, count: usize, turns: usize) -> Result<()> {
+    let lists = [
+        ("pods, protobuf", PODS, PROTOBUF, 5.0),
+        ("pods, table", PODS, TABLE, 8.0),
+        ("pods, metadata, protobuf", PODS, METADATA_PROTOBUF, 8.0),
+        ("pods, metadata, JSON", PODS, METADATA, 8.0),
+        ("pods, JSON", PODS, JSON, 8.0),
+        ("custom resources", WIDGETS, JSON, 10.0),
+    ];
+    for (what, path, accept, goal) in lists {
+        let request = Request::get(path, accept);
+        if path == WIDGETS || !matches!(accept, JSON | METADATA) {
+            let once =
+                async |servers: &Servers, _| timed(servers, send_all(servers, LISTERS, &vec![request.clone(); servers.planes()])).await;
+            sides.compare(&format!("first list: {what}"), 1.0, 1, once).await?;
+        }
+        let list = async |client: &Client, _| client.drain(&request).await.map(drop);
+        sides.compare(&format!("list {what}"), goal, turns, async |servers, _| repeat(servers, LISTERS, &list).await).await?;
+        for servers in &sides.0 {
+            check_list(&servers.clients[0].bytes(&request).await?, count).context(what)?;
+        }
+    }
+    let compressed = async |client: &Client, _| {
+        let start = client.drain(&Request::get(PODS, PROTOBUF).with("accept-encoding", "gzip")).await?;
+        start.starts_with(b"\x1f\x8b").then_some(()).context("the list is not compressed")
+    };
+    sides.compare("list pods, protobuf, gzip", 1.0, turns, async |servers, _| repeat(servers, LISTERS, &compressed).await).await?;
+    let paged = async |client: &Client, _| pages(client, count).await;
+    sides.compare("list pods, table, pages of 500", 8.0, turns, async |servers, _| repeat(servers, LISTERS, &paged).await).await
+}
+
+async fn pages(client: &Client, count: usize) -> Result<()> {
+    let mut token = Some(String::new());
+    for _ in 0..count.div_ceil(PAGE) {
+        let path = format!("{PODS}?limit={PAGE}&continue={}", token.context("a page is missing")?);
+        let start = client.drain(&Request::get(path, TABLE)).await?;
+        token = String::from_utf8_lossy(&start).split('"').skip_while(|word| *word != "continue").nth(2).map(str::to_owned);
+    }
+    ensure!(token.is_none(), "the list has too many pages");
+    Ok(())
+}
+
+pub async fn streaming_lists(sides: &Sides, count: usize, turns: usize) -> Result<()> {
+    let path = format!("{PODS}?watch=true&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan");
+    for (name, media) in MEDIA {
+        let list = async |client: &Client, _| {
+            let last = client.open(&Request::get(&path, media)).await?.events(count + 1, media).await?;
+            contains(&last, "k8s.io/initial-events-end").then_some(()).context("no bookmark follows the initial events")
+        };
+        sides.compare(&format!("streaming list, {name}"), 8.0, turns, async |servers, _| repeat(servers, LISTERS, &list).await).await?;
+    }
+    Ok(())
+}
+
+pub async fn gets(sides: &Sides, count: usize) -> Result<()> {
+    for ((name, media), goal) in MEDIA.into_iter().zip([10.0, 8.0]) {
+        let requests: Vec<_> = (0..count).map(|number| Request::get(format!("{PODS}/{}", objects::name(number)), media)).collect();
+        let get = async |client: &Client, at: usize| client.drain(&requests[at % count]).await.map(drop);
+        sides.compare(&format!("get a pod, {name}"), goal, TURNS, async |servers, _| repeat(servers, WORKERS, &get).await).await?;
+        for servers in &sides.0 {
+            ensure!(contains(&servers.clients[0].bytes(&requests[0]).await?, &objects::image(0, "sidecar")), "a pod lacks its image");
+        }
+    }
+    Ok(())
+}
+
+/// From the first patch until every watcher has every event. Each watcher has its own connection.
+pub async fn watches(sides: &Sides) -> Result<()> {
+    for (name, media) in MEDIA {
+        let turn = async |servers: &Servers, turn: usize| {
+            let list = servers.clients[0].json(&format!("{PODS}?limit=1")).await?;
+            let version = list["metadata"]["resourceVersion"].as_str().context("a list has no resourceVersion")?;
+            let watch = Request::get(format!("{PODS}?watch=true&resourceVersion={version}"), media);
+            let mut watchers = try_join_all((0..WATCHERS).map(async |number| servers.connect(number).await?.open(&watch).await)).await?;
+            let mark = format!("{name}-{turn}");
+            let patch = json!({"metadata": {"annotations": {"turn": mark}}});
+            let patch = |number| Request::patch(format!("{PODS}/{}", objects::name(number)), "application/merge-patch+json", &patch);
+            let patches: Vec<_> = (0..UPDATES).map(patch).collect();
+            let deliver = async {
+                let events = try_join_all(watchers.iter_mut().map(|watcher| watcher.events(UPDATES, media)));
+                let (_, last) = try_join(send_all(servers, WORKERS, &patches), events).await?;
+                ensure!(last.iter().all(|event| contains(event, "MODIFIED") && contains(event, &mark)), "a watcher got a wrong event");
+                Ok(WATCHERS * UPDATES)
+            };
+            timed(servers, deliver).await
+        };
+        sides.compare(&format!("events to {WATCHERS} watchers, {name}"), 8.0, TURNS, turn).await?;
+    }
+    Ok(())
+}
