@@ -130,7 +130,8 @@ fn an_update_to_the_same_changes_nothing() {
 }
 
 #[test]
-fn empty_objects_are_refused_without_a_panic() {
+fn empty_objects_are_refused_unless_the_kind_requires_only_a_name() {
+    let accepted = std::cell::RefCell::new(BTreeSet::new());
     walk(|_, row, _| {
         let mut object = decode(row, &json!({"metadata": {}}));
         row.default_fields(object.as_mut());
@@ -139,7 +140,12 @@ fn empty_objects_are_refused_without_a_panic() {
         row.validate(object.as_ref(), &mut errors);
         row.cells(object.as_ref(), jiff::Timestamp::UNIX_EPOCH);
         crate::warnings::of(row, object.as_ref(), None);
+        if errors.is_empty() {
+            accepted.borrow_mut().insert(row.info().kind);
+        }
     });
+    let expected = "";
+    assert_eq!(accepted.into_inner(), expected.split_whitespace().collect());
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //!   what to put there (`null` takes it away). `ok` instead of errors: upstream takes it. ` + ` stands between errors, `…` for any text.
 //! - `Pod update | BEFORE | CHANGE | ERRORS`: an update of an object that already has the changes BEFORE (`-`: none). `Pod status`: of that part.
 //! - `Pod warns | CHANGE | WARNINGS` and `Pod update warns | BEFORE | CHANGE | WARNINGS`: what the writer is told.
-//! - A line that starts with `!` is a rule that is known and not covered; with an example, it must really not be covered. `what_is_missing` prints them.
+//! - A line that starts with `!` is a rule that is known and not covered; with an example, it must really not be covered. They are reported as skipped.
 
 use super::*;
 
@@ -134,6 +134,7 @@ fn rules_are_upstreams() {
     let (mut wrong, mut count) = (String::new(), 0);
     for (name, text) in files() {
         let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
+        text.lines().filter_map(|line| line.strip_prefix('!')).for_each(|line| println!("SKIPPED: unimplemented validation:{line}"));
         for rule in lines.filter_map(parse) {
             count += 1;
             let answer = answer(&rule, &complete(rule.row));
@@ -148,15 +149,14 @@ fn rules_are_upstreams() {
 }
 
 #[test]
-fn what_is_missing() {
-    for (name, text) in files() {
-        for line in text.lines().filter_map(|line| line.strip_prefix('!')) {
-            println!("{name}: not covered:{line}");
-        }
-    }
+fn every_kind_has_rules() {
     let lines = files().into_iter().map(|(_, text)| text).collect::<String>();
     let has_lines = |kind: &str| lines.lines().any(|line| line.split([' ', '/']).any(|word| word == kind));
-    for info in rows().iter().map(|row| row.info()).filter(|info| !has_lines(info.kind)) {
-        println!("no rule of {} {} has a line", info.api_version(), info.kind);
-    }
+    let untested: Vec<_> = rows()
+        .iter()
+        .map(|row| row.info())
+        .filter(|info| info.verbs.contains(&"create") && !has_lines(info.kind))
+        .map(|info| info.kind)
+        .collect();
+    assert!(untested.is_empty(), "no line in rules/*.txt tests {untested:?}");
 }
