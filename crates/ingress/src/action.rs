@@ -2,44 +2,22 @@
 //! API both become this. Pure.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri};
-use ipnet::IpNet;
 
-use crate::annotations::{Protocol, Wishes};
+use crate::nginx::Location;
 use crate::routes::Backend;
+use crate::upstream::Transport;
 
-/// When HTTP is answered with a redirect to HTTPS.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ToHttps {
-    #[default]
-    Never,
-    /// Where the host has a certificate.
-    WithCertificate,
-    Always,
-}
-
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Action {
-    pub to_https: ToHttps,
-    /// Who may ask; `None`: all.
-    pub allowed: Option<Vec<IpNet>>,
-    /// `None`: as the Service's port says.
-    pub protocol: Option<Protocol>,
-    pub patience: Option<Patience>,
+    /// For the path of an Ingress, which has no filters.
+    pub location: Option<Location>,
+    pub transport: Transport,
     pub filters: Filters,
     pub shares: Vec<Share>,
     pub turn: Turn,
-}
-
-/// How long a backend may take to begin its answer.
-#[derive(Clone, Copy, Debug)]
-pub struct Patience {
-    pub time: Duration,
-    /// It begins anew with each piece of the request's body.
-    pub spares_uploads: bool,
 }
 
 /// A part of the requests.
@@ -75,8 +53,6 @@ pub enum NewPath {
     Whole(String),
     /// In place of the part that the rule matched.
     Prefix(String),
-    /// With groups of the rule's expression: `/${1}`.
-    Groups(String),
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +61,8 @@ pub struct Redirect {
     pub host: Option<String>,
     pub path: Option<NewPath>,
     pub port: Option<u16>,
+    /// Without `port` and `scheme`, use the port in the request's `Host` instead of the listener's.
+    pub keeps_client_port: bool,
     pub code: StatusCode,
 }
 
@@ -130,25 +108,6 @@ impl Action {
         let mirrors = filters.flat_map(|filters| &filters.mirrors).map(|mirror| &mirror.backend);
         self.shares.iter().filter_map(|share| share.backend.as_ref().ok()).chain(mirrors)
     }
-
-    /// Of an Ingress's path. `backend` is `None` where it is no Service.
-    pub fn of_ingress(wishes: &Wishes, backend: Option<Backend>) -> Self {
-        let to_https = match wishes {
-            Wishes { redirects_always: true, .. } => ToHttps::Always,
-            Wishes { redirects: true, .. } => ToHttps::WithCertificate,
-            _ => ToHttps::Never,
-        };
-        let backend = backend.ok_or(StatusCode::SERVICE_UNAVAILABLE);
-        Self {
-            to_https,
-            allowed: wishes.allowed.clone(),
-            protocol: wishes.protocol,
-            patience: Some(Patience { time: wishes.patience, spares_uploads: true }),
-            filters: Filters { path: wishes.rewrite.clone(), ..Filters::default() },
-            shares: vec![Share { backend, weight: 1, filters: Filters::default() }],
-            turn: Turn::default(),
-        }
-    }
 }
 
 impl Mirror {
@@ -175,7 +134,7 @@ impl NewPath {
     /// `matched`: the prefix that the rule names, with or without a slash at its end.
     pub fn of(&self, matched: &str, path: &str) -> String {
         match self {
-            Self::Whole(whole) | Self::Groups(whole) => whole.clone(),
+            Self::Whole(whole) => whole.clone(),
             Self::Prefix(new) => {
                 let rest = path.get(matched.trim_end_matches('/').len()..).unwrap_or_default();
                 let joined = format!("{}{rest}", new.trim_end_matches('/'));
@@ -186,7 +145,7 @@ impl NewPath {
 }
 
 impl Redirect {
-    /// `port`: that of the entrance. `path`: the new one.
+    /// `port`: the default. `path`: the new one.
     pub fn location(&self, is_tls: bool, host: &str, port: u16, path: &str, uri: &Uri) -> String {
         let own = if is_tls { "https" } else { "http" };
         let scheme = self.scheme.as_deref().unwrap_or(own);

@@ -17,23 +17,43 @@ const WAITING: usize = 256;
 
 /// Nothing is read of it before there is a connection.
 #[derive(Clone)]
-pub struct Held(Arc<Mutex<Source>>);
+pub struct RequestBody(Arc<Mutex<Source>>);
 
 enum Source {
     /// The client's. An empty piece tells a copy that it is whole.
-    Client { body: Incoming, copies: Vec<Sender<Bytes>>, is_over: bool, moved: Option<Instant> },
+    Client { body: Incoming, copies: Vec<Sender<Bytes>>, is_over: bool, moved: Option<Instant>, received: u64, limit: u64 },
     /// `None`: there was nothing to copy.
     Copy { pieces: Option<Receiver<Bytes>>, is_whole: bool },
 }
 
-impl Held {
+impl RequestBody {
     pub fn new(body: Incoming) -> Self {
-        Self(Arc::new(Mutex::new(Source::Client { body, copies: Vec::new(), is_over: false, moved: None })))
+        Self(Arc::new(Mutex::new(Source::Client { body, copies: Vec::new(), is_over: false, moved: None, received: 0, limit: u64::MAX })))
     }
 
-    #[cfg(test)]
     pub fn empty() -> Self {
         Self(Arc::new(Mutex::new(Source::Copy { pieces: None, is_whole: true })))
+    }
+
+    /// Makes reading fail beyond this many bytes.
+    pub fn limit(&self, bytes: u64) {
+        if let Source::Client { limit, .. } = &mut *self.0.lock() {
+            *limit = bytes;
+        }
+    }
+
+    pub fn received(&self) -> u64 {
+        if let Source::Client { received, .. } = &*self.0.lock() { *received } else { 0 }
+    }
+
+    pub fn is_too_large(&self) -> bool {
+        matches!(&*self.0.lock(), Source::Client { received, limit, .. } if received > limit)
+    }
+
+    /// Takes the unread rest. Other readers get an error, so that no backend mistakes a part for the whole.
+    pub fn detach(&self) -> Option<Incoming> {
+        let aborted = Source::Copy { pieces: Some(channel(1).1), is_whole: false };
+        if let Source::Client { body, .. } = std::mem::replace(&mut *self.0.lock(), aborted) { Some(body) } else { None }
     }
 
     /// When the last piece of the client's went on.
@@ -59,14 +79,20 @@ impl Held {
     }
 }
 
-impl Body for Held {
+impl Body for RequestBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         match &mut *self.0.lock() {
-            Source::Client { body, copies, is_over, moved } => {
+            Source::Client { body, copies, is_over, moved, received, limit } => {
                 let polled = Pin::new(&mut *body).poll_frame(context);
+                if let Poll::Ready(Some(Ok(frame))) = &polled {
+                    *received += frame.data_ref().map_or(0, |data| data.len() as u64);
+                }
+                if received > limit {
+                    return Poll::Ready(Some(Err(io::ErrorKind::FileTooLarge.into())));
+                }
                 if polled.is_ready() {
                     *moved = Some(base::clock::monotonic());
                 }

@@ -1,4 +1,4 @@
-//! The certificate that a host shows: from Secrets of type kubernetes.io/tls, changed while connections go on.
+//! The certificate that a host shows: from Secrets, changed while connections go on.
 
 use std::sync::Arc;
 
@@ -15,10 +15,17 @@ const OWN_DAYS: i64 = 365;
 /// By pattern (`hosts`).
 pub type ByHost = HostMap<Arc<CertifiedKey>>;
 
+#[derive(Debug, Default)]
+pub struct ByPort {
+    pub ports: HashMap<u16, ByHost>,
+    /// The administrator's certificate for hosts without one, and its port.
+    pub default: Option<(u16, Arc<CertifiedKey>)>,
+}
+
 #[derive(Debug)]
 pub struct Certificates {
     /// Those of each port.
-    ports: RwLock<(HashMap<u16, ByHost>, Arc<Owners>)>,
+    ports: RwLock<(ByPort, Arc<Owners>)>,
     /// Nobody believes it, but it lets those in who do not ask.
     own: Arc<CertifiedKey>,
 }
@@ -31,7 +38,7 @@ impl Certificates {
         Ok(Self { ports: RwLock::default(), own })
     }
 
-    pub fn set(&self, ports: HashMap<u16, ByHost>, owners: Arc<Owners>) {
+    pub fn set(&self, ports: ByPort, owners: Arc<Owners>) {
         *self.ports.write() = (ports, owners);
     }
 
@@ -41,8 +48,9 @@ impl Certificates {
     }
 
     fn find<'h>(&self, port: u16, host: &'h str) -> Option<(&'h str, Arc<CertifiedKey>)> {
-        let (ports, owners) = &*self.ports.read();
-        ports.get(&port)?.find(host, owners.of(port, host)).map(|(pattern, key)| (pattern, key.clone()))
+        let (ByPort { ports, default }, owners) = &*self.ports.read();
+        let default = default.as_ref().filter(|(own, _)| *own == port).map(|(_, key)| ("", key));
+        ports.get(&port)?.find(host, owners.of(port, host)).or(default).map(|(pattern, key)| (pattern, key.clone()))
     }
 }
 

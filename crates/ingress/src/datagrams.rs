@@ -13,7 +13,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
 use crate::listen::Gate;
-use crate::watch::{State, View};
+use crate::state::{State, View};
 
 /// As long as Envoy waits.
 const SILENCE: Duration = Duration::from_secs(60);

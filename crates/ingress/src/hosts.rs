@@ -5,6 +5,11 @@ pub fn pattern(text: &str) -> String {
     text.strip_prefix('*').unwrap_or(text).to_ascii_lowercase()
 }
 
+/// The inverse of [`pattern`].
+pub fn display(pattern: &str) -> String {
+    format!("{}{pattern}", if pattern.starts_with('.') { "*" } else { "" })
+}
+
 /// The patterns that hold for a host, the nearest first.
 pub fn patterns(host: &str) -> impl Iterator<Item = &str> {
     let below = host.match_indices('.').filter(|(at, _)| *at > 0).map(|(at, _)| &host[at..]);

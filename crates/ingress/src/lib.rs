@@ -1,62 +1,89 @@
-//! The way in for web traffic: ports of a machine, from which requests go to the Services that Ingresses and routes of the Gateway API name.
+//! The ingress controller: a reverse proxy for Ingresses, with ingress-nginx's annotations, and for the Gateway API.
 //!
-//! `routes` finds the rule for a request, `action` says what it asks for, `targets` has the pods behind a Service, `certificates` what a name shows, `ownership` which namespaces may serve it;
-//! `watch` makes all of them from the API's objects (`gateway` those of the Gateway API) and says in their status where they are reached;
-//! `forward` passes one request on (`letter` to its pods, `line` and `pool` have the connections), `stream` a whole connection, `datagrams` those of a client, `listen` takes them. Must not know nodes or pod networks.
+//! `controller` turns the API's objects into `routes`, `targets` and `certificates`, within the limits of host `ownership`. `listen` accepts
+//! connections. `forward` routes a request, `nginx` applies annotations, and `upstream` sends it to a pod; `stream` and `datagrams` relay the rest.
 
 #![forbid(unsafe_code)]
 
 mod action;
-mod annotations;
 mod body;
 mod certificates;
+mod classes;
+mod controller;
 mod datagrams;
+mod exchange;
 mod forward;
 pub mod gateway;
-mod guards;
+mod headers;
 mod hosts;
-mod letter;
-mod line;
+mod keepalive;
+mod lenient;
 mod listen;
+mod nginx;
+mod nodes;
 mod ownership;
 mod paths;
 mod pool;
+mod references;
+mod response;
 mod routes;
+mod state;
 mod status;
 mod stream;
+mod subrequest;
 mod supervised;
 mod targets;
+mod telemetry;
+mod upstream;
 mod verified;
-mod watch;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use base::Tasks;
 use client::Client;
+use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
+
+pub use self::classes::warnings;
+pub use self::nodes::{APPROVAL_LABEL, ENABLED_LABEL};
+use self::state::State;
 
 /// The IngressClass whose Ingresses are served, and the controller that it names.
 pub const CLASS: &str = "oxikube";
 pub const CONTROLLER: &str = "oxikube.io/ingress";
 
-#[derive(clap::Args, Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Serve Ingresses and Gateways on this host
-    #[arg(long)]
-    pub ingress: bool,
-    /// Port for HTTP
-    #[arg(long, default_value_t = 80)]
-    pub ingress_http_port: u16,
-    /// Port for HTTPS
-    #[arg(long, default_value_t = 443)]
-    pub ingress_https_port: u16,
+    /// 0 picks a free port.
+    pub http_port: u16,
+    pub https_port: u16,
+    /// This node's. They are published until a serving Node is Ready.
+    pub addresses: Vec<IpAddr>,
+    pub gateway_api: bool,
+    /// IngressClasses to serve in place of ingress-nginx.
+    pub nginx_classes: Vec<String>,
+    pub cluster_domain: String,
+    /// The pod and Service CIDRs, which `auth-url` reaches only by the name of a Service.
+    pub cluster_cidrs: Vec<ipnet::IpNet>,
 }
 
-impl Default for Options {
-    fn default() -> Self {
-        Self { ingress: false, ingress_http_port: 80, ingress_https_port: 443 }
-    }
+#[derive(Clone)]
+pub enum Role {
+    /// Also writes statuses and events. `admin` installs classes and CRDs, and keeps the controller's ConfigMaps in kube-system.
+    ControlPlane { admin: Client },
+    /// Only reads.
+    Worker,
+}
+
+/// Does a control plane's part for the workers, without serving traffic itself.
+pub fn coordinate(options: Options, client: &Client, admin: Client, tasks: &Tasks) -> Result<(), Error> {
+    let state = Arc::new(State::new(&options)?);
+    tasks.spawn_critical(
+        "ingress-watch",
+        controller::run(client.clone(), Role::ControlPlane { admin }, options, state, None, tasks.clone()),
+    );
+    Ok(())
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +100,7 @@ pub enum Error {
 
 /// Open sockets; nothing is answered yet.
 pub struct Ingress {
+    options: Options,
     address: IpAddr,
     http: TcpListener,
     https: TcpListener,
@@ -90,9 +118,10 @@ impl Ingress {
             base::address::listen(address).await.map_err(|cause| Error::Listen { flag, address, cause })
         };
         Ok(Self {
+            options: options.clone(),
             address,
-            http: bind("--ingress-http-port", options.ingress_http_port).await?,
-            https: bind("--ingress-https-port", options.ingress_https_port).await?,
+            http: bind("--ingress-http-port", options.http_port).await?,
+            https: bind("--ingress-https-port", options.https_port).await?,
         })
     }
 
@@ -102,12 +131,19 @@ impl Ingress {
         (port(&self.http), port(&self.https))
     }
 
-    /// `reached_at`: what Ingresses say of themselves. `installer` may record host owners in kube-system and create the kinds of the Gateway API; without it only Ingresses are served.
-    pub fn start(self, client: &Client, installer: Option<&Client>, reached_at: &[IpAddr], tasks: &Tasks) -> Result<(), Error> {
-        let (_, https_port) = self.ports();
-        let state = Arc::new(watch::State::new(https_port)?);
-        let doors = listen::Doors::open(self.address, reached_at, self.http, self.https, &state, tasks)?;
-        watch::start(client, installer, &state, doors, reached_at, tasks);
-        Ok(())
+    /// Returns its metrics.
+    pub fn start(self, client: &Client, role: Role, access_log: Option<std::fs::File>, tasks: &Tasks) -> Result<Registry, Error> {
+        let (http_port, https_port) = self.ports();
+        let options = Options { http_port, https_port, ..self.options };
+        let access_log = access_log.map(telemetry::AccessLog::start).transpose().map_err(Error::Threads)?;
+        let state = Arc::new(State { access_log, ..State::new(&options)? });
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(state.metrics.clone()));
+        if let Some(log) = &state.access_log {
+            registry.register("oxikube_ingress_access_log_dropped_lines", "Lines that could not be written", log.dropped.clone());
+        }
+        let ports = listen::Ports::open(self.address, &options.addresses, self.http, self.https, &state, tasks)?;
+        tasks.spawn_critical("ingress-watch", controller::run(client.clone(), role, options, state, Some(ports), tasks.clone()));
+        Ok(registry)
     }
 }

@@ -19,11 +19,13 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio_rustls::TlsAcceptor;
 
 use crate::certificates::AtPort;
-use crate::forward::{Entrance, forward};
-use crate::letter::MAX_HEADERS;
+use crate::forward::{Downstream, forward};
+use crate::lenient::Lenient;
+use crate::nginx::ClientCertificate;
 use crate::routes::Mode;
+use crate::state::State;
 use crate::supervised::Spawner;
-use crate::watch::State;
+use crate::upstream::MAX_HEADERS;
 use crate::{Error, datagrams, stream};
 
 /// Ends an idle connection that has not finished its graceful shutdown.
@@ -57,14 +59,13 @@ impl Traffic {
 }
 
 /// The open ports: two for Ingresses, and those that Gateways ask for.
-pub struct Doors {
+pub struct Ports {
     state: Arc<State>,
     tasks: Tasks,
-    pub ingress_ports: [u16; 2],
     pool: Pool,
     /// Separate from `pool`: UDP source addresses can be forged, and must not evict TCP connections.
     udp_sessions: Pool,
-    lanes: CoreRuntimes,
+    runtimes: CoreRuntimes,
     address: IpAddr,
     /// Where datagrams are taken: an answer has to leave from the address that was asked.
     own: Vec<IpAddr>,
@@ -72,7 +73,7 @@ pub struct Doors {
     open: HashMap<Gate, (Traffic, Option<Tasks>)>,
 }
 
-impl Doors {
+impl Ports {
     /// `address`: where further ports are opened. `reached_at`: all of this machine's, if it stands for all.
     pub fn open(
         address: IpAddr,
@@ -84,39 +85,29 @@ impl Doors {
     ) -> Result<Self, Error> {
         let budget = Budget::of_process();
         let [pool, udp_sessions] = [budget.ingress_clients, budget.ingress_udp_sessions].map(|limit| Pool::new(limit, 0, IDLE_TIMEOUT));
-        let ingress_ports = [&http, &https].map(|listener| listener.local_addr().map_or(0, |address| address.port()));
         let own = if address.is_unspecified() { reached_at.to_vec() } else { vec![address] };
-        let lanes = CoreRuntimes::new("ingress-lane", tasks).map_err(Error::Threads)?;
-        let mut doors = Self {
-            state: state.clone(),
-            tasks: tasks.clone(),
-            ingress_ports,
-            pool,
-            udp_sessions,
-            lanes,
-            address,
-            own,
-            open: HashMap::new(),
-        };
+        let runtimes = CoreRuntimes::new("ingress", tasks).map_err(Error::Threads)?;
+        let mut open_ports =
+            Self { state: state.clone(), tasks: tasks.clone(), pool, udp_sessions, runtimes, address, own, open: HashMap::new() };
         for (listener, traffic) in [(http, Traffic::Http), (https, Traffic::Tls)] {
-            let door = doors.door(&listener, traffic, true)?;
-            doors.open.insert(traffic.at(door.port), (traffic, None));
-            tasks.spawn_critical("ingress", accept(listener, door));
+            let context = open_ports.context(&listener, traffic, true)?;
+            open_ports.open.insert(traffic.at(context.port), (traffic, None));
+            tasks.spawn_critical("ingress", accept(listener, context));
         }
-        Ok(doors)
+        Ok(open_ports)
     }
 
-    fn door(&self, listener: &TcpListener, traffic: Traffic, has_ingresses: bool) -> Result<Door, Error> {
+    fn context(&self, listener: &TcpListener, traffic: Traffic, has_ingresses: bool) -> Result<ListenerContext, Error> {
         let port = listener.local_addr().map_or(0, |address| address.port());
         // Connections inherit it. Nothing else ends a WebSocket or a TCPRoute's connection whose client has vanished.
         let probed = sockopt::set_socket_keepalive(listener, true).and_then(|()| sockopt::set_tcp_keepidle(listener, HEAD_TIMEOUT));
         probed.map_err(|cause| Error::Port { port, cause: cause.into() })?;
         let certificates = Arc::new(AtPort { port, all: self.state.certificates.clone() });
-        let tls = (traffic == Traffic::Tls).then(|| pki::tls::server_config(certificates, ClientAuth::None)).transpose()?;
-        let tls = tls.map(|config| TlsAcceptor::from(Arc::new(config)));
+        let acceptor = |clients| pki::tls::server_config(certificates.clone(), clients).map(|config| TlsAcceptor::from(Arc::new(config)));
+        let tls = if traffic == Traffic::Tls { Some([acceptor(ClientAuth::None)?, acceptor(ClientAuth::Request)?]) } else { None };
         let is_whole = traffic == Traffic::Tcp;
-        let (state, pool, lanes, spawner) = (self.state.clone(), self.pool.clone(), self.lanes.clone(), Spawner::new(&self.tasks));
-        Ok(Door { port, tls, is_whole, has_ingresses, state, pool, lanes, spawner })
+        let (state, pool, runtimes, spawner) = (self.state.clone(), self.pool.clone(), self.runtimes.clone(), Spawner::new(&self.tasks));
+        Ok(ListenerContext { port, tls, is_whole, has_ingresses, state, pool, runtimes, spawner })
     }
 
     /// Opens what Gateways want and closes what none wants any more. Says what cannot be.
@@ -159,8 +150,8 @@ impl Doors {
             }
         } else {
             let listener = base::address::listen(SocketAddr::new(self.address, port)).await.map_err(fault)?;
-            let door = self.door(&listener, traffic, false)?;
-            tasks.spawn_critical("gateway-port", accept(listener, door));
+            let context = self.context(&listener, traffic, false)?;
+            tasks.spawn_critical("gateway-port", accept(listener, context));
         }
         self.open.insert(gate, (traffic, Some(tasks)));
         Ok(())
@@ -169,33 +160,34 @@ impl Doors {
 
 /// What a connection needs.
 #[derive(Clone)]
-struct Door {
+struct ListenerContext {
     port: u16,
-    tls: Option<TlsAcceptor>,
+    /// The second one requests a client certificate.
+    tls: Option<[TlsAcceptor; 2]>,
     /// Connections go on to pods as they are.
     is_whole: bool,
     has_ingresses: bool,
     state: Arc<State>,
     pool: Pool,
     /// A connection stays on one, with those to pods that it needs.
-    lanes: CoreRuntimes,
+    runtimes: CoreRuntimes,
     /// Connections outlive their port.
     spawner: Spawner,
 }
 
-async fn accept(listener: TcpListener, door: Door) {
+async fn accept(listener: TcpListener, context: ListenerContext) {
     loop {
-        let (stream, peer, slot) = door.pool.accept(&listener).await;
-        if let Err(error) = stream.into_std().and_then(|stream| door.begin(stream, peer, slot)) {
+        let (stream, peer, slot) = context.pool.accept(&listener).await;
+        if let Err(error) = stream.into_std().and_then(|stream| context.begin(stream, peer, slot)) {
             tracing::warn!(%error, "cannot accept a connection");
         }
     }
 }
 
-impl Door {
-    /// Serves a connection on the next lane.
+impl ListenerContext {
+    /// Serves a connection on the next runtime.
     fn begin(&self, stream: std::net::TcpStream, peer: SocketAddr, slot: Connection) -> std::io::Result<()> {
-        let _lane = self.lanes.enter();
+        let _runtime = self.runtimes.enter();
         let (stream, own) = (TcpStream::from_std(stream)?, self.clone());
         self.spawner.spawn(async move {
             if let Ok(Err(error)) = slot.run(Box::pin(connection(stream, peer, &slot, own))).await {
@@ -206,19 +198,22 @@ impl Door {
     }
 }
 
-async fn connection(stream: TcpStream, peer: SocketAddr, slot: &Connection, door: Door) -> Result<(), String> {
-    let Door { port, has_ingresses, .. } = door;
-    let entrance = Entrance::new(slot.clone(), door.spawner, peer.ip(), port, door.tls.is_some(), has_ingresses);
-    if door.is_whole {
-        let way = door.state.view.read().way(Traffic::Tcp.at(port))?;
+async fn connection(stream: TcpStream, peer: SocketAddr, slot: &Connection, context: ListenerContext) -> Result<(), String> {
+    let ListenerContext { port, has_ingresses, .. } = context;
+    let mut downstream = Downstream::new(slot.clone(), context.spawner, peer.ip(), port, context.tls.is_some(), has_ingresses);
+    if context.is_whole {
+        let way = context.state.view.read().way(Traffic::Tcp.at(port))?;
         let _active = slot.activate();
         return way.pass(stream).await;
     }
-    let Some(acceptor) = door.tls else { return serve(Box::new(stream), entrance, door.state).await };
-    // Nothing of a view is kept while a connection lasts: there may be thousands by then.
-    if door.state.view.read().routes.has_streams(port) {
+    let Some([acceptor, mutual]) = context.tls else { return serve(Box::new(stream), downstream, context.state).await };
+    // No view is held across an await: a connection may outlive thousands of them.
+    let view = || context.state.view.read().clone();
+    let mut is_mutual = false;
+    if view().routes.has_streams(port) || (has_ingresses && view().routes.needs_server_name()) {
         let name = in_time(stream::server_name(&stream)).await?;
-        let found = door.state.view.read().way_of_name(&name, port);
+        let found = view().passthrough(&name, peer.ip()).filter(|_| has_ingresses).or_else(|| view().way_of_name(&name, port));
+        is_mutual = has_ingresses && view().routes.requests_certificate(&name);
         let _active = slot.activate();
         match found {
             Some((Mode::Passthrough, way)) => return way?.pass(stream).await,
@@ -226,8 +221,10 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: &Connection, door
             None => {}
         }
     }
+    let acceptor = if is_mutual { mutual } else { acceptor };
     let stream = in_time(async { acceptor.accept(stream).await.map_err(|error| format!("TLS: {error}")) }).await?;
-    serve(Box::new(stream), entrance, door.state).await
+    downstream.certificate = is_mutual.then(|| ClientCertificate::of(stream.get_ref().1));
+    serve(Box::new(stream), downstream, context.state).await
 }
 
 /// A handshake, or a part of one.
@@ -235,20 +232,20 @@ async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, 
     tokio::time::timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| "the TLS handshake took too long".to_owned())?
 }
 
-async fn serve(stream: wire::Stream, entrance: Entrance, state: Arc<State>) -> Result<(), String> {
-    let place = Arc::new((state, entrance));
+async fn serve(stream: wire::Stream, downstream: Downstream, state: Arc<State>) -> Result<(), String> {
+    let shared = Arc::new((state, downstream));
     let service = service_fn(|request| {
-        let (place, active) = (place.clone(), place.1.connection.activate());
-        async move { Ok::<_, Infallible>(forward(&place.0, &place.1, request).await.map(|body| TrackedBody::new(body, active))) }
+        let (shared, active) = (shared.clone(), shared.1.connection.activate());
+        async move { Ok::<_, Infallible>(forward(&shared.0, &shared.1, request).await.map(|body| TrackedBody::new(body, active))) }
     });
-    let mut builder = Builder::new(place.1.spawner.clone());
+    let mut builder = Builder::new(shared.1.spawner.clone());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(250).max_header_list_size(MAX_HEADERS).keep_alive_interval(PING_EVERY);
-    let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(Lenient::new(stream)), service));
     // hyper's own timeout covers neither HTTP/2 nor a client that has sent nothing.
     tokio::select! {
         outcome = &mut served => return outcome.map_err(|error| error.to_string()),
-        () = place.1.connection.idle_for(HEAD_TIMEOUT) => {}
+        () = shared.1.connection.idle_for(HEAD_TIMEOUT) => {}
     }
     served.as_mut().graceful_shutdown();
     served.await.map_err(|error| error.to_string())
@@ -263,9 +260,9 @@ mod tests {
 
     use super::*;
     use crate::action::{Action, Filters, Share};
-    use crate::routes::{Backend, Entry, Matcher, PathMatch, Place, Port, Route, Routes};
+    use crate::routes::{Attachment, Backend, Entry, Matcher, PathMatch, Port, Route, Routes};
+    use crate::state::View;
     use crate::targets::Targets;
-    use crate::watch::View;
 
     const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -310,7 +307,7 @@ mod tests {
         };
         let (tcp, udp) = (to(Port::Number(53)), to(Port::Datagrams(53)));
         let matcher = Arc::new(Matcher::path(PathMatch::Prefix("/".into())));
-        let route = Route::new("n", Place::Listener(port + 1, "a.com".into()), matcher, tcp.clone());
+        let route = Route::new("n", Attachment::TlsListener(port + 1, "a.com".into()), matcher, tcp.clone());
         let entry = Entry { age: (None, String::new(), String::new()), host: "a.com".into(), route };
         let mut listeners = crate::routes::Listeners::default();
         listeners.push("a.com", "n", Mode::Passthrough);
@@ -323,18 +320,22 @@ mod tests {
     async fn who_says_nothing_loses_his_place() {
         let (_client, stream) = tokio::io::duplex(100);
         let (slot, spawner) = (Pool::new(1, 0, IDLE_TIMEOUT).admit(LOCAL, 80), Spawner::new(&Tasks::new()));
-        let served = serve(Box::new(stream), Entrance::new(slot, spawner, LOCAL, 80, false, true), Arc::new(State::new(0).unwrap()));
+        let served = serve(
+            Box::new(stream),
+            Downstream::new(slot, spawner, LOCAL, 80, false, true),
+            Arc::new(State::new(&crate::Options::default()).unwrap()),
+        );
         assert!(tokio::time::timeout(HEAD_TIMEOUT * 2, served).await.is_ok());
     }
 
     #[tokio::test]
     async fn what_goes_on_whole() {
         let tasks = Tasks::new();
-        let state = Arc::new(State::new(0).unwrap());
+        let state = Arc::new(State::new(&crate::Options::default()).unwrap());
         let listener = async || TcpListener::bind((LOCAL, 0)).await.unwrap();
         let (http, https) = (listener().await, listener().await);
         let taken = http.local_addr().unwrap().port();
-        let mut doors = Doors::open(LOCAL, &[], http, https, &state, &tasks).unwrap();
+        let mut open_ports = Ports::open(LOCAL, &[], http, https, &state, &tasks).unwrap();
         // The next one is needed too, and may be that of somebody's connection.
         let port = loop {
             let port = listener().await.local_addr().unwrap().port();
@@ -343,7 +344,7 @@ mod tests {
             }
         };
         let wanted = [(Traffic::Tcp, port), (Traffic::Udp, port), (Traffic::Tls, port + 1), (Traffic::Tcp, taken)];
-        let refused = doors.set(&wanted.map(|(traffic, port)| (traffic.at(port), traffic)).into()).await;
+        let refused = open_ports.set(&wanted.map(|(traffic, port)| (traffic.at(port), traffic)).into()).await;
         assert_eq!(refused.into_iter().collect::<Vec<_>>(), [(Traffic::Tcp.at(taken), format!("port {taken} is open for HTTP"))]);
         *state.view.write() = Arc::new(view(port, pod("one:").await));
 

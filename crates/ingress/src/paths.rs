@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{percent_decode_str, percent_encode_byte};
+
 /// Without escapes that need not be, without empty segments, `.` and `..`. True if it had one of the last two.
 pub fn plain(path: &str) -> (Cow<'_, str>, bool) {
     let is_odd = |pair: &[u8]| matches!(pair, [b'%', _] | [b'/', b'/' | b'.']);
@@ -30,18 +32,19 @@ pub fn plain(path: &str) -> (Cow<'_, str>, bool) {
 fn unescaped(path: &str) -> String {
     let mut pieces = path.split('%');
     let mut text = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let hex = piece.get(..2).filter(|hex| hex.bytes().all(|digit| digit.is_ascii_hexdigit())).unwrap_or_default();
-        match u8::from_str_radix(hex, 16) {
-            Ok(code) if code.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&code) => text.push(code.into()),
+    for ((at, _), piece) in path.match_indices('%').zip(pieces) {
+        let mut decoded = percent_decode_str(path.get(at..at + 3).unwrap_or_default());
+        let (code, rest) = match (decoded.next(), decoded.next()) {
+            (Some(code), None) => (code, &piece[2..]),
             // A lone `%` and what follows it must not become an escape that no rule has seen.
-            Err(_) => text.push_str("%25"),
-            Ok(_) => {
-                text.push('%');
-                text.push_str(&hex.to_ascii_uppercase());
-            }
+            _ => (b'%', piece),
+        };
+        if code.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&code) {
+            text.push(code.into());
+        } else {
+            text.push_str(percent_encode_byte(code));
         }
-        text.push_str(&piece[hex.len()..]);
+        text.push_str(rest);
     }
     text
 }

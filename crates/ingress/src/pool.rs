@@ -1,4 +1,4 @@
-//! Connections to pods that `line` does not serve: with TLS, with HTTP/2, and those that become another protocol. Each has a task of its own, and all threads share them.
+//! Connections to pods that `keepalive` does not serve: with TLS, with HTTP/2, and those that become another protocol. Each has a task of its own, and all threads share them.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -15,11 +15,10 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
-use crate::annotations::Protocol;
-use crate::body::Held;
+use crate::body::RequestBody;
 use crate::gateway::Trust;
-use crate::letter::{CONNECT_TIMEOUT, IDLE, Letter, MAX_HEADERS};
-use crate::line::{self, Fault, LOOK_EVERY};
+use crate::keepalive::{self, Fault, SWEEP_INTERVAL};
+use crate::upstream::{IDLE, MAX_HEADERS, Protocol, UpstreamRequest};
 use crate::verified;
 
 /// Cheap to clone.
@@ -41,7 +40,7 @@ pub struct Secured {
 
 type Way = (SocketAddr, Protocol);
 /// What comes of opening a connection, for all who wait for it. `None`: the pod speaks HTTP/1.1, so each needs its own.
-type Dial = OnceCell<Result<Option<http2::SendRequest<Held>>, Fault>>;
+type Dial = OnceCell<Result<Option<http2::SendRequest<RequestBody>>, Fault>>;
 
 #[derive(Default)]
 struct Kept {
@@ -54,8 +53,8 @@ struct Kept {
 
 /// A connection ends when this is gone and its answers are whole.
 enum Asks {
-    One(http1::SendRequest<Held>),
-    Two(http2::SendRequest<Held>),
+    One(http1::SendRequest<RequestBody>),
+    Two(http2::SendRequest<RequestBody>),
 }
 
 impl Backends {
@@ -65,30 +64,34 @@ impl Backends {
 
     /// For pods that have to prove who they are.
     pub fn verified(trust: &Trust) -> Result<Self, String> {
-        let tls = Arc::new(verified::client_config(trust)?);
-        let name = ServerName::try_from(trust.hostname.clone()).map_err(|error| format!("{:?}: {error}", trust.hostname))?;
+        Self::named(verified::client_config(trust)?, &trust.hostname).map_err(|error| format!("{:?}: {error}", trust.hostname))
+    }
+
+    /// Always uses TLS, with this server name.
+    pub fn named(config: ClientConfig, name: &str) -> Result<Self, rustls_pki_types::InvalidDnsNameError> {
+        let (tls, name) = (Arc::new(config), ServerName::try_from(name.to_owned())?);
         Ok(Self { kept: Arc::default(), secured: Some(Secured { connector: TlsConnector::from(tls.clone()), name }), tls })
     }
 
     /// `repeats`: it does no harm if the pod hears it twice.
-    pub async fn ask(&self, way: Way, letter: &Letter, repeats: bool) -> Result<Response<Incoming>, Fault> {
-        let mut kept = if letter.upgrades { None } else { self.take(way) };
+    pub async fn ask(&self, way: Way, request: &UpstreamRequest<'_>, repeats: bool) -> Result<Response<Incoming>, Fault> {
+        let mut kept = if request.upgrades { None } else { self.take(way) };
         loop {
             let is_new = kept.is_none();
             let asks = match kept.take() {
                 Some(asks) => asks,
-                None if letter.upgrades => self.open(way, true).await?,
-                None => self.dial(way).await?,
+                None if request.upgrades => self.open(way, request).await?,
+                None => self.dial(way, request).await?,
             };
             let answer = match asks {
                 Asks::One(mut asks) => {
-                    let answer = asks.try_send_request(letter.in_http1()).await;
-                    if answer.is_ok() && !letter.upgrades {
+                    let answer = asks.try_send_request(request.in_http1()).await;
+                    if answer.is_ok() && !request.upgrades {
                         self.keep(way, Asks::One(asks));
                     }
                     answer
                 }
-                Asks::Two(mut asks) => asks.try_send_request(letter.in_http2(self.has_tls(way.1))?).await,
+                Asks::Two(mut asks) => asks.try_send_request(request.in_http2(self.has_tls(way.1))?).await,
             };
             let mut error = match answer {
                 Ok(answer) => return Ok(answer),
@@ -107,14 +110,14 @@ impl Backends {
     }
 
     /// One request opens a connection, and those that come meanwhile share it or its failure. If that one is given up, the next goes on.
-    async fn dial(&self, way: Way) -> Result<Asks, Fault> {
+    async fn dial(&self, way: Way, request: &UpstreamRequest<'_>) -> Result<Asks, Fault> {
         let dial = self.watched().dials.entry(way).or_default().clone();
         let mut own = None;
         let first = async {
             // Another thread may have been done just now.
             let opened = match self.take(way) {
                 Some(asks) => Ok(asks),
-                None => self.open(way, false).await,
+                None => self.open(way, request).await,
             };
             if !matches!(opened, Ok(Asks::One(_))) {
                 self.kept.lock().dials.remove(&way);
@@ -128,21 +131,21 @@ impl Backends {
         let shared = dial.get_or_init(|| first).await.clone()?;
         match shared.map(Asks::Two).or(own) {
             Some(asks) => Ok(asks),
-            None => self.open(way, false).await,
+            None => self.open(way, request).await,
         }
     }
 
     /// Only HTTP/1.1 `upgrades`.
-    async fn open(&self, way: Way, upgrades: bool) -> Result<Asks, Fault> {
-        let (pod, protocol) = way;
+    async fn open(&self, way: Way, request: &UpstreamRequest<'_>) -> Result<Asks, Fault> {
+        let ((pod, protocol), upgrades, timeout) = (way, request.upgrades, request.transport.connect_timeout);
         let mut is_http2 = protocol == Protocol::Http2 && !upgrades;
-        let (stream, permit) = line::connect(pod).await?;
+        let (stream, permit) = keepalive::connect(pod, timeout).await?;
         let stream: wire::Stream = if self.has_tls(protocol) {
             let mut config = ClientConfig::clone(&self.tls);
             let offered = [(!upgrades).then(|| b"h2".to_vec()), (!is_http2).then(|| b"http/1.1".to_vec())];
             config.alpn_protocols = offered.into_iter().flatten().collect();
             let name = self.secured.as_ref().map_or_else(|| pod.ip().into(), |secured| secured.name.clone());
-            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, stream)).await;
+            let stream = tokio::time::timeout(timeout, TlsConnector::from(Arc::new(config)).connect(name, stream)).await;
             let stream = stream.map_err(|_| Fault::Connect("its TLS handshake takes too long".into()))?;
             let stream = stream.map_err(|error| Fault::Connect(error.to_string()))?;
             is_http2 |= stream.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -200,7 +203,7 @@ impl Backends {
 /// Lets go of what has not been asked for long, and of what pods have ended.
 async fn watch(kept: Weak<Mutex<Kept>>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(SWEEP_INTERVAL).await;
         let Some(kept) = kept.upgrade() else { return };
         let mut kept = kept.lock();
         kept.all.retain(|_, list| {

@@ -1,26 +1,26 @@
 //! Which rule holds for a request: by host, then by path and the rest, as the Ingress API (networking/v1 IngressRule) and the Gateway API say.
 //! One table has the rules of both. Pure.
 
+mod ingresses;
+
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::fmt;
 use std::sync::Arc;
 
 use api::meta::v1::ObjectMeta;
-use api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
+use api::networking::v1::Ingress;
 use hashbrown::HashMap;
 use http::header::{HeaderMap, HeaderName};
 use http::{Method, Uri};
 use jiff::Timestamp;
 use regex::Regex;
 
-use crate::action::{Action, NewPath, Share};
-use crate::annotations::Wishes;
-use crate::guards::Scope;
+use crate::action::{Action, NewPath};
+use crate::nginx::{Global, Pattern, Policy};
 use crate::ownership::{Access, HostMap, INGRESS_PORTS, Owners};
+use crate::telemetry::{Metrics, RouteMetrics};
 use crate::{hosts, paths};
-
-/// What stands before the expression of an Ingress's path, as ingress-nginx writes them for nginx.
-const BEGINNING: &str = "(?i)^";
 
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -29,6 +29,7 @@ pub enum Port {
     /// One of UDP, whose number one of TCP may have too.
     Datagrams(i32),
     Name(String),
+    First,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -36,6 +37,41 @@ pub struct Backend {
     pub namespace: String,
     pub service: String,
     pub port: Port,
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(number) | Self::Datagrams(number) => number.fmt(out),
+            Self::Name(name) => name.fmt(out),
+            Self::First => Ok(()),
+        }
+    }
+}
+
+/// ingress-nginx's name for an upstream.
+impl fmt::Display for Backend {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}-{}-{}", self.namespace, self.service, self.port)
+    }
+}
+
+/// The object and rule that a route comes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Source {
+    pub kind: &'static str,
+    pub namespace: String,
+    pub name: String,
+    /// A pattern of `hosts`.
+    pub host: String,
+    pub path: String,
+}
+
+impl Source {
+    pub fn new(kind: &'static str, meta: &ObjectMeta, host: &str, path: &str) -> Self {
+        let (_, namespace, name) = age(meta);
+        Self { kind, namespace, name, host: host.into(), path: path.into() }
+    }
 }
 
 /// Text that a rule asks for.
@@ -51,16 +87,10 @@ pub enum PathMatch {
     Expression(Regex),
     /// `/a` holds for `/a`, `/a/` and `/a/b`, not for `/ab`; with a slash at its end it holds for the same.
     Prefix(String),
-}
-
-impl PathMatch {
-    fn is_same(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Exact(one), Self::Exact(other)) => one == other,
-            (Self::Prefix(one), Self::Prefix(other)) => one.trim_end_matches('/') == other.trim_end_matches('/'),
-            _ => false,
-        }
-    }
+    /// Also within a segment.
+    StartsWith(String),
+    /// An Ingress's regular expression, and the length of its text.
+    Pattern(Pattern, usize),
 }
 
 /// What a request must have.
@@ -74,11 +104,13 @@ pub struct Matcher {
 
 /// Where a route holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Attachment {
     /// On the ports for Ingresses. A pattern of theirs stands for names with one more label.
     Ingress,
     /// On a listener of Gateways, which is told by its port and its pattern.
     Listener(u16, Arc<str>),
+    /// The same for a TLSRoute.
+    TlsListener(u16, Arc<str>),
 }
 
 /// What a Gateway's listener does with a connection.
@@ -95,11 +127,13 @@ pub enum Mode {
 /// By their patterns.
 pub type Listeners = HostMap<Mode>;
 
-#[derive(Debug)]
+#[derive(Clone)]
 pub struct Route {
+    pub source: Source,
+    pub metrics: Option<Arc<RouteMetrics>>,
     /// That of its Ingress or Gateway.
     namespace: Box<str>,
-    place: Place,
+    attachment: Attachment,
     matcher: Arc<Matcher>,
     pub action: Arc<Action>,
 }
@@ -115,8 +149,11 @@ pub struct Entry {
 /// By time, then by name.
 pub type Age = (Option<Timestamp>, String, String);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Routes {
+    passthrough: HostMap<Arc<Action>>,
+    /// The hosts whose handshake requests a client certificate.
+    client_auth: HostMap<()>,
     owners: Arc<Owners>,
     /// By pattern (`hosts`).
     hosts: HashMap<String, Vec<Route>>,
@@ -142,108 +179,37 @@ pub struct Question<'a> {
 
 impl Routes {
     /// `entries`: those of Gateways, `listeners`: all of theirs.
-    pub fn new(ingresses: &[Arc<Ingress>], mut entries: Vec<Entry>, listeners: HashMap<u16, Listeners>, owners: Arc<Owners>) -> Self {
+    pub fn new(policies: &[Arc<Policy>], mut entries: Vec<Entry>, listeners: HashMap<u16, Listeners>, owners: Arc<Owners>) -> Self {
         let mut routes = Self { owners, listeners, ..Self::default() };
-        let mut sorted: Vec<&Arc<Ingress>> = ingresses.iter().collect();
-        sorted.sort_by_cached_key(|ingress| age(&ingress.metadata));
-        let mut canaries = Vec::new();
-        for ingress in sorted {
-            match Wishes::of(ingress.metadata.annotations.as_ref()).0.canary {
-                Some(weights) => canaries.push((ingress, weights)),
-                None => entries.extend(routes.of_ingress(ingress)),
-            }
-        }
-        canaries.into_iter().for_each(|(canary, weights)| routes.divert(canary, weights, &mut entries));
-        ingresses.iter().for_each(|ingress| routes.close_hosts(ingress, &mut entries));
+        entries.extend(routes.add_ingresses(policies));
         entries.sort_by(|one, other| one.age.cmp(&other.age));
         for entry in entries {
             routes.hosts.entry(entry.host).or_default().push(entry.route);
         }
         // A stable sort: the older of two equal rules stays first.
-        routes.hosts.values_mut().for_each(|list| list.sort_by_key(|route| route.matcher.rank(route.place == Place::Ingress)));
+        routes.hosts.values_mut().for_each(|list| list.sort_by_key(|route| route.matcher.rank()));
         routes
     }
 
-    fn of_ingress(&mut self, ingress: &Ingress) -> Vec<Entry> {
-        let Some(spec) = &ingress.spec else { return Vec::new() };
-        let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
-        let wishes = Wishes::of(ingress.metadata.annotations.as_ref()).0;
-        let route = |path: PathMatch, backend: &IngressBackend| {
-            let mut action = Action::of_ingress(&wishes, backend_of(namespace, backend));
-            // A default backend has no groups, and ingress-nginx rewrites no path to itself.
-            action.filters.path.take_if(|new| match (&*new, &path) {
-                (NewPath::Groups(new), PathMatch::Expression(wanted)) => wanted.as_str().strip_prefix(BEGINNING) == Some(new.as_str()),
-                (new, _) => matches!(new, NewPath::Groups(_)),
-            });
-            Route::new(namespace, Place::Ingress, Arc::new(Matcher::path(path)), Arc::new(action))
-        };
-        if let Some(backend) = &spec.default_backend {
-            let all = || route(PathMatch::Prefix("/".into()), backend);
-            self.fallback.get_or_insert_with(all);
-            let rules = spec.rules.as_deref().unwrap_or_default();
-            for host in rules.iter().filter_map(|rule| rule.host.as_deref()).chain(rules.is_empty().then_some("")) {
-                self.defaults.entry(hosts::pattern(host)).or_default().push(all());
-            }
-        }
-        let mut entries = Vec::new();
-        for rule in spec.rules.iter().flatten() {
-            for path in rule.http.iter().flat_map(|http| &http.paths) {
-                // An invalid path is reported in an event. If it is guarded, its requests must not fall through to an open rule.
-                let route = match path_match(&wishes, path) {
-                    Ok(wanted) => Some(route(wanted, &path.backend)),
-                    Err(_) => literal_prefix(path)
-                        .filter(|_| wishes.allowed.is_some())
-                        .map(|wanted| Route::new(namespace, Place::Ingress, Arc::new(Matcher::path(wanted)), forbidden())),
-                };
-                let host = hosts::pattern(rule.host.as_deref().unwrap_or_default());
-                entries.extend(route.map(|route| Entry { age: age(&ingress.metadata), host, route }));
-            }
-        }
-        entries
-    }
-
-    /// Whether an Ingress of `namespace` may change what another Ingress's route does for `host`.
-    fn may_alter(owners: &Owners, namespace: &str, host: &str, route: &Route) -> bool {
-        let access = owners.of(INGRESS_PORTS, host);
-        let is_shared = access.is_owned() && access.permits(namespace) && access.permits(&route.namespace);
-        route.place == Place::Ingress && (is_shared || *route.namespace == *namespace)
-    }
-
-    /// Extends a guard that protects whole hosts to their other Ingresses.
-    fn close_hosts(&mut self, ingress: &Ingress, entries: &mut [Entry]) {
-        let Wishes { closed: Some(Scope::Host), canary: None, .. } = Wishes::of(ingress.metadata.annotations.as_ref()).0 else { return };
-        let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
-        for rule in ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten()) {
-            let host = hosts::pattern(rule.host.as_deref().unwrap_or_default());
-            let of_paths = entries.iter_mut().filter(|entry| entry.host == host).map(|entry| &mut entry.route);
-            for route in of_paths.chain(self.defaults.get_mut(&host).into_iter().flatten()) {
-                if Self::may_alter(&self.owners, namespace, &host, route) {
-                    route.action = forbidden();
-                }
-            }
+    pub fn attach_metrics(&mut self, metrics: &Metrics) {
+        metrics.prune();
+        for route in self.hosts.values_mut().chain(self.defaults.values_mut()).flatten().chain(&mut self.fallback) {
+            route.metrics = Some(metrics.of(&route.source, route.action.shares.iter().map(|share| share.backend.clone().ok()).collect()));
         }
     }
 
-    /// Gives a canary its part of what comes for the same hosts and paths. All else is as the other Ingress says, as with ingress-nginx.
-    fn divert(&mut self, canary: &Arc<Ingress>, (weight, total): (u32, u32), entries: &mut [Entry]) {
-        for own in Self::default().of_ingress(canary) {
-            let is_same = |entry: &&mut Entry| {
-                let (one, other) = (&entry.route, &own.route);
-                entry.host == own.host
-                    && Self::may_alter(&self.owners, &other.namespace, &own.host, one)
-                    && one.matcher.path.is_same(&other.matcher.path)
-            };
-            let action = entries.iter_mut().find(is_same).and_then(|entry| Arc::get_mut(&mut entry.route.action));
-            let (Some(action), Some(own_action)) = (action, Arc::into_inner(own.route.action)) else {
-                self.alone.push((canary.clone(), own.host));
-                continue;
-            };
-            // At most one canary has a part, the oldest.
-            if let [main] = action.shares.as_mut_slice() {
-                main.weight = total - weight;
-                action.shares.extend(own_action.shares.into_iter().map(|share| Share { weight, ..share }));
-            }
-        }
+    /// Whether an Ingress needs the server name before the TLS handshake.
+    pub fn needs_server_name(&self) -> bool {
+        self.passthrough.values().next().is_some() || self.client_auth.values().next().is_some()
+    }
+
+    pub fn passthrough(&self, host: &str) -> Option<&Action> {
+        let (pattern, action) = self.passthrough.find(host, self.owners.of(INGRESS_PORTS, host))?;
+        (pattern == host && !host.is_empty()).then_some(action)
+    }
+
+    pub fn requests_certificate(&self, host: &str) -> bool {
+        self.client_auth.find(host, self.owners.of(INGRESS_PORTS, host)).is_some()
     }
 
     /// A connection belongs to the nearest listener, even if that one has no route for it.
@@ -259,10 +225,15 @@ impl Routes {
     /// For a connection that goes on whole: how, and its rule. `host` in lower case.
     pub fn stream(&self, host: &str, port: u16) -> Option<(Mode, Option<&Route>)> {
         let access = self.owners.of(port, host);
-        let (listener, mode) = self.listener(host, port, access).filter(|(_, mode)| *mode != Mode::Http)?;
-        let is_here = |route: &&Route| route.place == Place::Listener(port, listener.into()) && access.permits(&route.namespace);
-        let mut lists = hosts::patterns(host).filter_map(|pattern| self.hosts.get(pattern));
-        Some((mode, lists.find_map(|list| list.iter().find(is_here))))
+        let (listener, oldest) = self.listener(host, port, access)?;
+        let mode = *self.listeners.get(&port)?.at(listener, access).find(|mode| **mode != Mode::Http)?;
+        let is_shared = oldest == Mode::Http;
+        let is_here =
+            |route: &&Route| route.attachment == Attachment::TlsListener(port, listener.into()) && access.permits(&route.namespace);
+        let mut lists =
+            hosts::patterns(host).filter(|pattern| !is_shared || *pattern != listener).filter_map(|pattern| self.hosts.get(pattern));
+        let route = lists.find_map(|list| list.iter().find(is_here));
+        (route.is_some() || !is_shared).then_some((mode, route))
     }
 
     /// `host` in lower case and without a port.
@@ -271,9 +242,10 @@ impl Routes {
         let listener = self.listener(host, question.port, access).filter(|(_, mode)| *mode == Mode::Http).map(|(pattern, _)| pattern);
         let is_here = |pattern: &str, route: &Route| {
             access.permits(&route.namespace)
-                && match &route.place {
-                    Place::Ingress => question.has_ingresses && hosts::is_near(host, pattern),
-                    Place::Listener(port, pattern) => *port == question.port && Some(&**pattern) == listener,
+                && match &route.attachment {
+                    Attachment::Ingress => question.has_ingresses && hosts::is_near(host, pattern),
+                    Attachment::Listener(port, pattern) => *port == question.port && Some(&**pattern) == listener,
+                    Attachment::TlsListener(..) => false,
                 }
         };
         let lists = hosts::patterns(host).filter_map(|pattern| Some((pattern, self.hosts.get(pattern)?)));
@@ -298,8 +270,21 @@ pub fn age(meta: &ObjectMeta) -> Age {
 }
 
 impl Route {
-    pub fn new(namespace: &str, place: Place, matcher: Arc<Matcher>, action: Arc<Action>) -> Self {
-        Self { namespace: namespace.into(), place, matcher, action }
+    pub fn new(namespace: &str, attachment: Attachment, matcher: Arc<Matcher>, action: Arc<Action>) -> Self {
+        Self { namespace: namespace.into(), attachment, matcher, action, source: Source::default(), metrics: None }
+    }
+
+    /// The settings of an ingress-nginx class.
+    pub fn global(&self) -> Option<&Global> {
+        self.action.location.as_ref()?.policy.global.as_deref()
+    }
+
+    /// The groups of an Ingress's regular expression, with the client's escapes where possible. `None` if matching is too costly.
+    pub fn captures(&self, path: &str) -> Option<Vec<String>> {
+        let PathMatch::Pattern(pattern, _) = &self.matcher.path else { return Some(Vec::new()) };
+        let normalized = paths::plain(path).0;
+        let groups = pattern.captures(&normalized)?;
+        Some(if normalized == path { groups } else { pattern.captures(path).unwrap_or(groups) })
     }
 
     /// The path that a request goes on with.
@@ -307,23 +292,14 @@ impl Route {
         // Escapes stay as they are, unless the rule holds only without them or `..` would lead out of the new prefix.
         let (plain, has_dots) = paths::plain(path);
         let path = if plain != path && (has_dots || !self.matcher.has_path(path)) { &*plain } else { path };
-        match (new, &self.matcher.path) {
-            (NewPath::Groups(text), PathMatch::Expression(wanted)) => {
-                let mut path_with_groups = String::new();
-                if let Some(groups) = wanted.captures(path) {
-                    groups.expand(text, &mut path_with_groups);
-                }
-                path_with_groups
-            }
-            _ => new.of(self.prefix(), path),
-        }
+        new.of(self.prefix(), path)
     }
 
     /// The part of the path that a new prefix replaces.
     fn prefix(&self) -> &str {
         match &self.matcher.path {
-            PathMatch::Exact(path) | PathMatch::Prefix(path) => path,
-            PathMatch::Expression(_) => "",
+            PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::StartsWith(path) => path,
+            PathMatch::Expression(_) | PathMatch::Pattern(..) => "",
         }
     }
 }
@@ -334,12 +310,13 @@ impl Matcher {
     }
 
     /// The order of HTTPRouteRule.matches: the lower one is asked first. Of an Ingress the longer path is, expression or not.
-    fn rank(&self, is_ingress: bool) -> impl Ord + use<> {
+    fn rank(&self) -> impl Ord + use<> {
         let (kind, length) = match &self.path {
             PathMatch::Exact(_) => (0, 0),
-            PathMatch::Expression(wanted) if is_ingress => (2, wanted.as_str().len() - BEGINNING.len()),
+            PathMatch::Pattern(_, length) => (2, *length),
+            PathMatch::StartsWith(path) => (2, path.len()),
             PathMatch::Expression(wanted) => (1, wanted.as_str().len()),
-            PathMatch::Prefix(path) => (2, path.trim_end_matches('/').len()),
+            PathMatch::Prefix(path) => (2, path.trim_end_matches('/').len().max(1)),
         };
         (kind, Reverse(length), self.method.is_none(), Reverse(self.headers.len()), Reverse(self.query.len()))
     }
@@ -348,6 +325,9 @@ impl Matcher {
         match &self.path {
             PathMatch::Exact(wanted) => wanted == path,
             PathMatch::Expression(wanted) => wanted.is_match(path),
+            // An undecided match selects the route, which rejects the request; the next route might be less protected.
+            PathMatch::Pattern(wanted, _) => wanted.matches(path).unwrap_or(true),
+            PathMatch::StartsWith(wanted) => path.starts_with(wanted),
             PathMatch::Prefix(wanted) => {
                 let rest = path.strip_prefix(wanted.trim_end_matches('/'));
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -388,55 +368,7 @@ fn decoded(text: &str) -> Cow<'_, str> {
     if !text.contains(['+', '%']) {
         return text.into();
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let code = tail.get(..2).and_then(|hex| u8::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok());
-        match (first, code) {
-            (b'%', Some(code)) => {
-                bytes.push(code);
-                rest = &tail[2..];
-                continue;
-            }
-            (b'+', _) => bytes.push(b' '),
-            (other, _) => bytes.push(*other),
-        }
-        rest = tail;
-    }
-    String::from_utf8_lossy(&bytes).into_owned().into()
-}
-
-/// What a path of an Ingress asks for.
-pub fn path_match(wishes: &Wishes, path: &HTTPIngressPath) -> Result<PathMatch, regex::Error> {
-    let text = path.path.clone().filter(|path| !path.is_empty()).unwrap_or_else(|| "/".into());
-    Ok(match path.path_type.as_str() {
-        _ if wishes.has_expressions => PathMatch::Expression(Regex::new(&format!("{BEGINNING}{text}"))?),
-        "Exact" => PathMatch::Exact(paths::plain(&text).0.into()),
-        _ => PathMatch::Prefix(paths::plain(&text).0.into()),
-    })
-}
-
-/// Matches at least what an expression that does not compile would match.
-fn literal_prefix(path: &HTTPIngressPath) -> Option<PathMatch> {
-    let text = path.path.as_deref()?;
-    let rest = text.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "/-_".contains(letter));
-    // A quantifier can make the last character optional.
-    let length = (text.len() - rest.len()).saturating_sub(usize::from(rest.starts_with(['?', '*', '{'])));
-    Regex::new(&format!("{BEGINNING}{}", &text[..length])).ok().map(PathMatch::Expression)
-}
-
-fn forbidden() -> Arc<Action> {
-    Arc::new(Action { allowed: Some(Vec::new()), ..Action::default() })
-}
-
-fn backend_of(namespace: &str, backend: &IngressBackend) -> Option<Backend> {
-    let service = backend.service.as_ref()?;
-    let port = service.port.as_ref()?;
-    let port = match (&port.name, port.number) {
-        (Some(name), _) if !name.is_empty() => Port::Name(name.clone()),
-        (_, number) => Port::Number(number?),
-    };
-    Some(Backend { namespace: namespace.to_owned(), service: service.name.clone(), port })
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned().into()
 }
 
 #[cfg(test)]

@@ -1,32 +1,14 @@
-//! What Ingresses say of themselves: the class that exists, the address where they are reached.
+//! Publishes the addresses of the serving nodes in the status of Ingresses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use api::networking::v1::{Ingress, IngressClass};
-use client::{Api, Client, Informer, key_of};
-use kube::api::{Patch, PatchParams, PostParams};
+use api::networking::v1::Ingress;
+use client::{Api, Client, key_of};
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
-use crate::{CLASS, CONTROLLER};
-
-/// The default class, unless there is one already.
-pub async fn ensure_class(client: &Client, classes: &Informer<IngressClass>) {
-    classes.synced().await;
-    if classes.get(None, CLASS).is_some() {
-        return;
-    }
-    let name = "ingressclass.kubernetes.io/is-default-class";
-    let has_default =
-        classes.list().iter().any(|class| class.metadata.annotations.iter().flatten().any(|(key, value)| key == name && value == "true"));
-    let mut class = IngressClass::default();
-    class.metadata.name = Some(CLASS.into());
-    class.metadata.annotations = (!has_default).then(|| [(name.to_owned(), "true".to_owned())].into());
-    class.spec.get_or_insert_default().controller = Some(CONTROLLER.into());
-    if let Err(error) = Api::<IngressClass>::all(client.clone()).create(&PostParams::default(), &class).await {
-        tracing::warn!(%error, "cannot create the IngressClass {CLASS}");
-    }
-}
+use crate::nginx::Policy;
 
 fn addresses(ingress: &Ingress) -> Vec<&str> {
     let status = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
@@ -34,10 +16,10 @@ fn addresses(ingress: &Ingress) -> Vec<&str> {
 }
 
 /// Ours name the addresses; those that are not ours any more lose them.
-pub async fn publish(client: &Client, ours: &[Arc<Ingress>], all: &[Arc<Ingress>], reached_at: &[IpAddr]) {
+pub async fn publish(client: &Client, ours: &[Arc<Policy>], all: &[Arc<Ingress>], reached_at: &[IpAddr]) {
     let own: Vec<String> = reached_at.iter().map(ToString::to_string).collect();
     let own: Vec<&str> = own.iter().map(String::as_str).collect();
-    let is_ours = |ingress: &Ingress| ours.iter().any(|one| one.metadata.uid == ingress.metadata.uid);
+    let is_ours = |ingress: &Ingress| ours.iter().any(|one| one.ingress.metadata.uid == ingress.metadata.uid);
     for ingress in all {
         let wanted: &[&str] = if is_ours(ingress) { &own } else { &[] };
         let present = addresses(ingress);

@@ -1,6 +1,6 @@
 //! Connections that go on to a pod whole, by their port or by the name that their TLS asks for: TCPRoutes and TLSRoutes of the Gateway API.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rustls::server::Acceptor;
@@ -10,15 +10,15 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::action::Action;
-use crate::letter::{ATTEMPTS, CONNECT_TIMEOUT};
 use crate::listen::Gate;
 use crate::pool::Secured;
 use crate::routes::Mode;
-use crate::watch::View;
+use crate::state::View;
+use crate::upstream::{ATTEMPTS, CONNECT_TIMEOUT};
 
 /// Longer than any hello that is sent.
 const MAX_HELLO: usize = 16 * 1024;
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The name that a client asks for, empty for none. Takes nothing out of the connection.
 pub async fn server_name(stream: &TcpStream) -> Result<String, String> {
@@ -40,7 +40,7 @@ pub async fn server_name(stream: &TcpStream) -> Result<String, String> {
         if length == MAX_HELLO {
             return Err("the TLS ClientHello is too long".into());
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -68,6 +68,13 @@ impl View {
     pub fn way_of_name(&self, name: &str, port: u16) -> Option<(Mode, Result<Way, String>)> {
         let (mode, route) = self.routes.stream(name, port)?;
         Some((mode, self.way_of(route.map(|route| &*route.action), mode != Mode::Passthrough)))
+    }
+
+    /// For a host of an Ingress with `ssl-passthrough`.
+    pub fn passthrough(&self, name: &str, client: IpAddr) -> Option<(Mode, Result<Way, String>)> {
+        let action = self.routes.passthrough(name)?;
+        let is_allowed = action.location.as_ref().is_some_and(|location| location.allows_passthrough(client));
+        Some((Mode::Passthrough, if is_allowed { self.way_of(Some(action), false) } else { Err("the client is not allowed".into()) }))
     }
 
     /// `is_bare`: clients do not speak TLS with the pods themselves.

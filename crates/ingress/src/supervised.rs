@@ -38,9 +38,9 @@ mod tests {
     #[tokio::test]
     async fn a_panic_on_a_connection_thread_fails_the_controller() {
         let tasks = Tasks::new();
-        let lanes = base::CoreRuntimes::new("test", &tasks).unwrap();
+        let runtimes = base::CoreRuntimes::new("test", &tasks).unwrap();
         {
-            let _lane = lanes.enter();
+            let _runtime = runtimes.enter();
             Spawner::new(&tasks).spawn(async { panic!("injected") });
         }
         assert!(tokio::time::timeout(std::time::Duration::from_secs(60), tasks.failed()).await.is_ok());

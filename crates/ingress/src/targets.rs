@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use api::core::v1::{Service, ServicePort};
 use api::discovery::v1::{Endpoint, EndpointSlice};
 
-use crate::annotations::Protocol;
 use crate::pool::Backends;
 use crate::routes::Port;
+use crate::upstream::Protocol;
 
 #[derive(Default)]
 pub struct Targets {
-    addresses: Vec<SocketAddr>,
+    pub addresses: Vec<SocketAddr>,
     next: AtomicUsize,
     /// What the Service's port says of itself (`appProtocol`).
     pub protocol: Protocol,
@@ -30,6 +30,7 @@ pub fn port_of<'s>(service: &'s Service, wanted: &Port) -> Option<&'s ServicePor
     ports.iter().find(|port| match wanted {
         Port::Number(number) => port.port == *number && !is_udp(port),
         Port::Datagrams(number) => port.port == *number && is_udp(port),
+        Port::First => true,
         Port::Name(name) => port.name.as_deref() == Some(name),
     })
 }

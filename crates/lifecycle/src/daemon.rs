@@ -47,7 +47,7 @@ pub fn set_up(layout: &Layout, tasks: &base::Tasks) {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ.to_string()) {
         tracing::warn!(%error, "cannot protect the daemon from the OOM killer; that needs CAP_SYS_RESOURCE");
     }
-    tasks.spawn("log rotation", logs::keep_rotated(vec![layout.log_file(), containerd_log_file(layout)]));
+    tasks.spawn("log rotation", logs::keep_rotated(vec![layout.log_file(), containerd_log_file(layout), layout.ingress_access_log()]));
 }
 
 pub fn log(layout: &Layout) -> Log {

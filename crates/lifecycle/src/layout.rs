@@ -26,7 +26,8 @@ const IN_RUN: &str = "containerd.sock containerd.sock.ttrpc containerd.pid oxiku
 const OF_RUNTIME: &str = "containerd runc";
 /// Further files in the folder of the state. Only these say that it is a cluster's: other programs use the other names, too.
 const MARKS: &str = "entering oxikube.log member.json cluster.json";
-const ROTATED_LOGS: &str = "oxikube.log.1 oxikube.log.2 oxikube.log.3 containerd.log.1 containerd.log.2 containerd.log.3";
+const ROTATED_LOGS: &str = "oxikube.log.1 oxikube.log.2 oxikube.log.3 containerd.log.1 containerd.log.2 containerd.log.3 \
+    ingress-access.log ingress-access.log.1 ingress-access.log.2 ingress-access.log.3";
 
 /// Those of `names` that are in `folder`, after the drafts that broken-off writes have left of them.
 pub fn present(folder: &Path, names: &str) -> Vec<PathBuf> {
@@ -229,6 +230,10 @@ impl Layout {
 
     pub fn log_file(&self) -> PathBuf {
         self.data.join("oxikube.log")
+    }
+
+    pub fn ingress_access_log(&self) -> PathBuf {
+        self.data.join("ingress-access.log")
     }
 
     /// The default backup directory.

@@ -16,6 +16,7 @@ mod extended_resource_toleration;
 mod external_ips;
 mod gated;
 mod image_policy;
+mod ingress_warnings;
 mod limit_ranger;
 pub(crate) mod matching;
 mod namespace_lifecycle;
@@ -185,6 +186,9 @@ impl Admission {
             plugins.insert(0, Box::new(claim_status::ClaimStatusAuthorization(auth.authorizer.clone())));
         }
         plugins.insert(0, Box::new(gated::Gated::new(features)));
+        if let Some(check) = options.ingress_check {
+            plugins.insert(0, Box::new(ingress_warnings::IngressWarnings { objects: objects.clone(), check }));
+        }
         if let Some(rbac) = &auth.rbac {
             plugins.push(Box::new(Escalation::new(rbac.clone(), auth.authorizer.clone())));
         }

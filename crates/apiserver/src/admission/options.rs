@@ -20,6 +20,8 @@ pub struct AdmissionOptions {
     /// Default tolerationSeconds of pods for the unreachable taint.
     #[arg(long, default_value_t = 300)]
     pub default_unreachable_toleration_seconds: i64,
+    #[arg(skip)]
+    pub ingress_check: Option<super::ingress_warnings::IngressCheck>,
 }
 
 impl Default for AdmissionOptions {
@@ -28,6 +30,7 @@ impl Default for AdmissionOptions {
             enable_admission_plugins: Vec::new(),
             disable_admission_plugins: Vec::new(),
             admission_control_config_file: None,
+            ingress_check: None,
             default_not_ready_toleration_seconds: 300,
             default_unreachable_toleration_seconds: 300,
         }

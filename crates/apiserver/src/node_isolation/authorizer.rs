@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::Boxed;
 
-use super::{ALLOWED, is_policy_definition, volumes};
+use super::{ALLOWED, ingress, is_policy_definition, volumes};
 use crate::Objects;
 use crate::auth::{Attributes, Authorizer, Decision, node_name};
 
@@ -38,7 +38,7 @@ impl Authorizer for AgentAuthorizer {
     fn authorize<'a>(&'a self, request: &'a Attributes<'_>) -> Boxed<'a, Decision> {
         let configured = self.configured.authorize(request);
         let node = node_name(request.user).filter(|node| !node.is_empty() && request.is_resource && request.subresource.is_empty());
-        if !node.is_some_and(|node| self.allows(node, request)) {
+        if !node.is_some_and(|node| self.allows(node, request) || ingress::allows(&self.objects, node, request)) {
             return configured;
         }
         Box::pin(async move {

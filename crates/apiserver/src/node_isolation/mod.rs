@@ -4,6 +4,7 @@
 
 mod admission;
 mod authorizer;
+mod ingress;
 mod names;
 mod view;
 mod volumes;

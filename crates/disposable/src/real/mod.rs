@@ -108,7 +108,7 @@ fn configure(node: &Node, plan: &Plan<'_>, join: &Values) -> Result<()> {
     values.set("node-name", json!(node.name));
     values.set("backup-interval", json!("0s"));
     values.merge(&plan.values);
-    values.0.retain(|key, _| node.is_control_plane || config::scope(key) == Some(Scope::Node));
+    values.0.retain(|key, _| node.is_control_plane || (config::scope(key) == Some(Scope::Node) && !key.starts_with("ingress")));
     values.merge(join);
     let directory = inside(&node.root, layout::CONFIG);
     layout::write_private(&directory.join(config::FILE_NAME), settings::to_yaml(&values)?.as_bytes())?;

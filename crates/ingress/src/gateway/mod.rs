@@ -22,12 +22,12 @@ use serde_json::json;
 use tokio::sync::Notify;
 
 use self::plan::ports;
-pub use self::plan::{Look, Plan, World};
+pub use self::plan::{Lookup, Plan, World};
 pub use self::status::publish;
 pub use self::trust::{Trust, Trusts};
 use self::types::{ClassSpec, Object};
 use crate::CLASS;
-use crate::listen::{Doors, Gate, Traffic};
+use crate::listen::{Gate, Ports, Traffic};
 
 pub const GROUP: &str = "gateway.networking.k8s.io";
 /// The controller that our GatewayClass names.
@@ -45,14 +45,19 @@ pub fn resource(kind: &str) -> ApiResource {
 }
 
 /// Installs the kinds and then follows their objects. Ingresses do not wait for that.
-pub fn follow(installer: Client, client: &Client, tasks: &Tasks, changed: &Arc<Notify>) -> Arc<OnceLock<Objects>> {
+pub fn follow(installer: Option<Client>, client: &Client, tasks: &Tasks, changed: &Arc<Notify>) -> Arc<OnceLock<Objects>> {
     let objects = Arc::new(OnceLock::new());
     let (found, client, group, changed) = (objects.clone(), client.clone(), tasks.clone(), changed.clone());
     tasks.spawn("gateway-kinds", async move {
-        if let Err(error) = definitions::ensure(&installer).await {
+        if let Some(installer) = &installer
+            && let Err(error) = definitions::ensure(installer).await
+        {
             tracing::warn!(%error, "cannot install the Gateway API CRDs");
         }
-        found.get_or_init(|| Objects::watch(&client, &group, &changed));
+        let objects = found.get_or_init(|| Objects::watch(&client, &group, &changed));
+        if installer.is_some() {
+            ensure_class(client, objects.classes.clone()).await;
+        }
     });
     objects
 }
@@ -90,7 +95,6 @@ impl Objects {
             tls_policies: informer("BackendTLSPolicy"),
             grants: informer("ReferenceGrant"),
         };
-        tasks.spawn("gateway-class", ensure_class(client.clone(), objects.classes.clone()));
         // A list without objects tells nobody that it has come.
         let (needed, changed) = (objects.needed().map(Clone::clone), changed.clone());
         tasks.spawn("gateway-lists", async move {
@@ -126,7 +130,7 @@ impl Objects {
     }
 
     /// Where a part is not known yet, or the kinds do not exist, there is nothing to plan.
-    pub async fn world<'a>(&self, doors: &mut Doors, look: &'a dyn Look, reached_at: &'a [IpAddr]) -> Option<World<'a>> {
+    pub async fn world<'a>(&self, open_ports: Option<&mut Ports>, lookup: &'a dyn Lookup, reached_at: &'a [IpAddr]) -> Option<World<'a>> {
         if !self.needed().iter().all(|informer| informer.is_synced()) {
             return None;
         }
@@ -136,7 +140,10 @@ impl Objects {
         gateways.retain(|gateway| classes.iter().any(|class| class.name() == gateway.spec.gateway_class_name));
         gateways.sort_by_cached_key(|gateway| crate::routes::age(&gateway.meta));
         let wanted: BTreeMap<Gate, Traffic> = ports(&gateways);
-        let refused = doors.set(&wanted).await;
+        let refused = match open_ports {
+            Some(open_ports) => open_ports.set(&wanted).await,
+            None => hashbrown::HashMap::new(),
+        };
         let routes = self.routes().into_iter().flat_map(|(kind, informer)| objects(informer).into_iter().map(move |route| (kind, route)));
         let mut routes: Vec<(&str, Object<types::RouteSpec>)> = routes.collect();
         routes.sort_by_cached_key(|(_, route)| crate::routes::age(&route.meta));
@@ -153,7 +160,7 @@ impl Objects {
             refused,
             reached_at,
             now: base::clock::now(),
-            look,
+            lookup,
         })
     }
 }

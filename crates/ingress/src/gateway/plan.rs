@@ -22,11 +22,11 @@ use crate::certificates::ByHost;
 use crate::hosts;
 use crate::listen::{Gate, Traffic};
 use crate::ownership::Owners;
-use crate::routes::{Backend, Entry, Listeners, Mode, Place, Port, Route, age};
+use crate::routes::{Attachment, Backend, Entry, Listeners, Mode, Port, Route, Source, age};
 use crate::targets::port_of;
 
 /// Objects that others own.
-pub trait Look: Sync {
+pub trait Lookup: Sync {
     fn service(&self, namespace: &str, name: &str) -> Option<Arc<Service>>;
     fn certificate(&self, namespace: &str, name: &str) -> Result<Arc<CertifiedKey>, String>;
     fn namespace_labels(&self, name: &str) -> BTreeMap<String, String>;
@@ -61,7 +61,7 @@ pub struct World<'a> {
     /// Decided from `claimants`, before `plan` is called.
     pub owners: Arc<Owners>,
     pub now: Timestamp,
-    pub look: &'a dyn Look,
+    pub lookup: &'a dyn Lookup,
 }
 
 /// A listener and what is wrong with it.
@@ -147,8 +147,10 @@ fn serve(listeners: &mut [Vec<Listener<'_>>], plan: &mut Plan) {
     for listener in listeners.iter_mut().flatten().filter(|listener| listener.is_served()) {
         let (port, mode, Some(traffic)) = (listener.spec.port, mode(listener.spec), traffic(listener.spec)) else { continue };
         let is_whole = [Traffic::Tcp, Traffic::Udp].contains(&traffic);
-        let place = (traffic.at(port), listener.pattern.clone());
-        if taken.get(&place).is_some_and(|former| is_whole || *former != mode) {
+        // A TLS listener may join an older HTTPS one, because it then gets only the names that its routes list.
+        let key = |is_http: bool| (traffic.at(port), listener.pattern.clone(), is_http);
+        let place = key(mode == Mode::Http);
+        if taken.get(&place).or(taken.get(&key(false))).is_some_and(|former| is_whole || *former != mode) {
             listener.refused = Some(("PortUnavailable", format!("an older Gateway has port {port} for other connections")));
             continue;
         }
@@ -221,7 +223,7 @@ impl World<'_> {
             return Err(invalid(format!("{kind} {:?} is not a Secret", reference.name)));
         }
         let namespace = self.permitted("Gateway", gateway.namespace(), group, kind, reference)?;
-        self.look.certificate(namespace, &reference.name).map_err(|text| invalid(format!("Secret {:?}: {text}", reference.name)))
+        self.lookup.certificate(namespace, &reference.name).map_err(|text| invalid(format!("Secret {:?}: {text}", reference.name)))
     }
 
     /// The namespace of a reference, which another namespace must have allowed.
@@ -251,7 +253,7 @@ impl World<'_> {
         }
         let namespace = self.permitted(kind, own, group, to, reference)?;
         let missing = |text: String| ("BackendNotFound", text);
-        let service = self.look.service(namespace, &reference.name);
+        let service = self.lookup.service(namespace, &reference.name);
         let service = service.ok_or_else(|| missing(format!("there is no Service {:?} in namespace {namespace:?}", reference.name)))?;
         let number = i32::from(reference.port.unwrap_or_default());
         let (port, protocol) = if kind == "UDPRoute" { (Port::Datagrams(number), "UDP") } else { (Port::Number(number), "TCP") };
@@ -292,8 +294,10 @@ impl World<'_> {
                 }
                 continue;
             }
-            for (matcher, action) in &compiled.rules {
-                let route_ = Route::new(namespace, Place::Listener(port, listener.clone()), matcher.clone(), action.clone());
+            let attachment = if kind == "TLSRoute" { Attachment::TlsListener } else { Attachment::Listener };
+            for (number, (matcher, action)) in compiled.rules.iter().enumerate() {
+                let mut route_ = Route::new(namespace, attachment(port, listener.clone()), matcher.clone(), action.clone());
+                route_.source = Source::new(kind, &route.meta, &host, &format!("match-{number}"));
                 plan.entries.push(Entry { age: age(&route.meta), host: host.clone(), route: route_ });
             }
         }
@@ -360,7 +364,7 @@ impl World<'_> {
             Some("All") => true,
             Some("Selector") => {
                 let selector = allowed.selector.as_ref().and_then(|selector| Selector::from_label_selector(selector).ok());
-                selector.is_some_and(|selector| selector.matches(&self.look.namespace_labels(namespace)))
+                selector.is_some_and(|selector| selector.matches(&self.lookup.namespace_labels(namespace)))
             }
             Some(_) => false,
         }

@@ -8,13 +8,10 @@ use http::{Method, StatusCode};
 use regex::Regex;
 
 use super::types::{self, Compared, Match, Reference, Rule};
-use crate::action::{Action, Filters, Headers, Mirror, NewPath, Patience, Redirect, Share, Turn};
-use crate::annotations::Protocol;
+use crate::action::{Action, Filters, Headers, Mirror, NewPath, Redirect, Share, Turn};
 use crate::paths;
 use crate::routes::{Backend, Matcher, PathMatch, Text};
-
-/// As long as a backend of an Ingress has.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::upstream::{Deadline, Protocol, Transport};
 
 /// A reason of upstream's and a text.
 pub type Fault = (&'static str, String);
@@ -59,20 +56,21 @@ impl Compiler<'_> {
             shares.push(Share { backend: backend.ok_or(code), weight: reference.weight.unwrap_or(1), filters });
         }
         let timeouts = [&rule.timeouts.request, &rule.timeouts.backend_request].map(|text| text.as_deref().map(duration));
-        let patience = match timeouts {
+        let deadline = match timeouts {
             // Streams may be silent for long.
-            [None, None] => (!self.is_grpc).then_some(Patience { time: PATIENCE, spares_uploads: true }),
+            [None, None] if self.is_grpc => Deadline::None,
+            [None, None] => Transport::default().deadline,
             given => {
                 let mut found = Vec::new();
                 for timeout in given.into_iter().flatten() {
                     found.push(timeout?);
                 }
                 // 0 is no limit.
-                found.into_iter().filter(|timeout| !timeout.is_zero()).min().map(|time| Patience { time, spares_uploads: false })
+                found.into_iter().filter(|timeout| !timeout.is_zero()).min().map_or(Deadline::None, Deadline::Total)
             }
         };
         let protocol = self.is_grpc.then_some(Protocol::Http2);
-        Ok(Action { protocol, patience, filters, shares, ..Action::default() })
+        Ok(Action { transport: Transport { protocol, deadline, ..Transport::default() }, filters, shares, ..Action::default() })
     }
 
     fn resolve(&mut self, reference: &Reference) -> Option<Backend> {
@@ -100,8 +98,14 @@ impl Compiler<'_> {
             if let Some(redirect) = &filter.request_redirect {
                 let code = StatusCode::from_u16(redirect.status_code.unwrap_or(302)).map_err(|error| error.to_string())?;
                 let (scheme, host) = (redirect.scheme.clone(), redirect.hostname.clone());
-                filters.redirect =
-                    Some(Redirect { scheme, host, path: redirect.path.as_ref().and_then(new_path), port: redirect.port, code });
+                filters.redirect = Some(Redirect {
+                    scheme,
+                    host,
+                    path: redirect.path.as_ref().and_then(new_path),
+                    port: redirect.port,
+                    code,
+                    keeps_client_port: false,
+                });
             }
             if let Some(mirror) = &filter.request_mirror {
                 let (part, of) = match &mirror.fraction {

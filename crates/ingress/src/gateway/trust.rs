@@ -16,6 +16,8 @@ pub struct Trust {
     pub hostname: String,
     /// The certificate has to be for one of them.
     pub names: Vec<String>,
+    /// Or for one of these.
+    pub uris: Vec<String>,
     /// As PEM; `None`: those of this machine.
     pub authorities: Option<String>,
 }
@@ -62,15 +64,13 @@ impl World<'_> {
         if !validation.subject_alt_names.is_empty() {
             names = validation.subject_alt_names.iter().filter_map(|name| name.hostname.clone()).collect();
         }
-        if names.is_empty() {
-            return Err(("Invalid", "subjectAltNames of type URI are not supported".into()));
-        }
+        let uris = validation.subject_alt_names.iter().filter_map(|name| name.uri.clone()).collect();
         let mut authorities = String::new();
         for reference in &validation.ca_certificate_refs {
             if kind(reference) != ("", "ConfigMap") {
                 return Err(("InvalidKind", format!("{} {:?} is not a ConfigMap", kind(reference).1, reference.name)));
             }
-            let found = self.look.authorities(policy.namespace(), &reference.name);
+            let found = self.lookup.authorities(policy.namespace(), &reference.name);
             let found = found.map_err(|text| ("InvalidCACertificateRef", format!("ConfigMap {:?}: {text}", reference.name)))?;
             authorities.push_str(&found);
             authorities.push('\n');
@@ -79,7 +79,7 @@ impl World<'_> {
         if is_system && validation.well_known_ca_certificates.as_deref() != Some("System") {
             return Err(("InvalidCACertificateRef", "neither caCertificateRefs nor wellKnownCACertificates specifies a trusted CA".into()));
         }
-        Ok(Trust { hostname: validation.hostname.clone(), names, authorities: (!is_system).then_some(authorities) })
+        Ok(Trust { hostname: validation.hostname.clone(), names, uris, authorities: (!is_system).then_some(authorities) })
     }
 }
 

@@ -134,6 +134,7 @@ pub struct Validation {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AltName {
+    pub uri: Option<String>,
     pub hostname: Option<String>,
 }
 

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use api::core::v1::ObjectReference;
 use api::meta::v1::ObjectMeta;
-use api::networking::v1::Ingress;
 use hashbrown::{HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::record::Record;
 use crate::hosts;
+use crate::nginx::Policy;
 use crate::routes::{Age, age};
 
 /// On an Ingress or Gateway: other namespaces that may use its hosts, separated by commas, or `*`.
@@ -61,12 +61,13 @@ impl Claim {
     }
 }
 
-/// The hosts of an Ingress's rules and certificates.
-pub fn claimants(ingress: &Ingress) -> impl Iterator<Item = Claimant> {
+/// The hosts of an Ingress's rules, certificates and aliases.
+pub fn claimants(policy: &Policy) -> impl Iterator<Item = Claimant> {
+    let ingress = &*policy.ingress;
     let of_rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten()).filter_map(|rule| rule.host.as_ref());
     let of_tls = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten()).flat_map(|tls| tls.hosts.iter().flatten());
-    of_rules.chain(of_tls).map(|host| Claimant {
-        claim: Claim::new(INGRESS, &ingress.metadata, INGRESS_PORTS, &hosts::pattern(host)),
+    of_rules.chain(of_tls).cloned().chain(policy.extra_hosts()).map(move |host| Claimant {
+        claim: Claim::new(INGRESS, &ingress.metadata, INGRESS_PORTS, &hosts::pattern(&host)),
         age: age(&ingress.metadata),
         object: Some(client::object_ref(ingress)),
     })
@@ -173,6 +174,11 @@ impl<T> HostMap<T> {
             let (_, value) = self.0.get(pattern)?.iter().find(|(namespace, _)| access.permits(namespace))?;
             Some((pattern, value))
         })
+    }
+
+    /// All values of one pattern that `access` permits.
+    pub fn at(&self, pattern: &str, access: Access<'_>) -> impl Iterator<Item = &T> {
+        self.0.get(pattern).into_iter().flatten().filter(move |(namespace, _)| access.permits(namespace)).map(|(_, value)| value)
     }
 
     pub fn values(&self) -> impl Iterator<Item = &T> {

@@ -8,6 +8,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::Claim;
+use crate::references::{Objects, Reference};
 
 const NAME: &str = "oxikube-ingress-hosts";
 const KEY: &str = "claims";
@@ -34,6 +35,14 @@ impl Record {
             Vec::new()
         });
         Self { api, saved: claims.clone(), claims }
+    }
+
+    /// On a node that does not write the record: the stored claims take precedence over those that it has granted itself.
+    pub fn follow(&mut self, objects: &dyn Objects) {
+        if let Some(stored) = objects.data(&Reference::system(NAME)).and_then(|data| serde_json::from_slice(data.get(KEY)?).ok()) {
+            self.saved = stored;
+            self.claims.splice(..0, self.saved.iter().cloned());
+        }
     }
 
     pub fn is_saved(&self) -> bool {

@@ -3,10 +3,16 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::action::{Filters, Share};
 
 fn ingress(name: &str, spec: Value) -> Arc<Ingress> {
-    let meta = json!({"name": name, "namespace": "shop", "annotations": {"nginx.ingress.kubernetes.io/rewrite-target": "/x"}});
+    let meta = json!({"name": name, "namespace": "shop"});
     Arc::new(serde_json::from_value(json!({"metadata": meta, "spec": spec})).unwrap())
+}
+
+fn table(ingresses: &[Arc<Ingress>]) -> Routes {
+    let policies: Vec<_> = ingresses.iter().map(|ingress| Arc::new(Policy::new(ingress.clone(), None, None))).collect();
+    Routes::new(&policies, Vec::new(), HashMap::new(), Arc::default())
 }
 
 fn path(path: &str, kind: &str, service: &str) -> Value {
@@ -30,7 +36,7 @@ fn canaries_get_their_part() {
     let notes = [("canary", "true"), ("canary-weight", "25")];
     let notes = notes.map(|(name, value)| (format!("nginx.ingress.kubernetes.io/{name}"), value.to_owned()));
     canary.metadata.annotations = Some(notes.into());
-    let routes = Routes::new(&[Arc::new(canary), main], Vec::new(), HashMap::new(), Arc::default());
+    let routes = table(&[Arc::new(canary), main]);
     let action = &find(&routes, "a.com", "/").unwrap().action;
     let taken = (0..100).filter(|_| action.share().unwrap().backend.as_ref().unwrap().service == "new").count();
     assert!((24..=26).contains(&taken), "{taken}");
@@ -50,7 +56,7 @@ fn the_longest_path_of_the_nearest_host() {
         ingress("d", json!({"rules": [{"http": {"paths": [path("/all", "ImplementationSpecific", "all")]}}]})),
         ingress("e", json!({"defaultBackend": {"service": {"name": "last", "port": {"name": "web"}}}})),
     ];
-    let routes = Routes::new(&ingresses, Vec::new(), HashMap::new(), Arc::default());
+    let routes = table(&ingresses);
     let check = |host: &str, path: &str, expected: &str| assert_eq!(service(find(&routes, host, path)), Some(expected), "{host}{path}");
     check("shop.example.com", "/", "root");
     check("shop.example.com", "/apis", "root");
@@ -71,10 +77,10 @@ fn groups_of_a_path() {
     let rule = json!({"rules": [{"http": {"paths": [path("/something(/|$)(.*)", "ImplementationSpecific", "web"), path("/(", "Prefix", "bad")]}}]});
     let mut ingress = Ingress::clone(&ingress("a", rule));
     ingress.metadata.annotations = Some([("nginx.ingress.kubernetes.io/rewrite-target".to_owned(), "/$2".to_owned())].into());
-    let routes = Routes::new(&[Arc::new(ingress)], Vec::new(), HashMap::new(), Arc::default());
+    let routes = table(&[Arc::new(ingress)]);
     for (path, expected) in [("/something", Some("/")), ("/something/", Some("/")), ("/Something/new", Some("/new")), ("/somethings", None)]
     {
-        let renewed = find(&routes, "x", path).map(|route| route.renewed(route.action.filters.path.as_ref().unwrap(), path));
+        let renewed = find(&routes, "x", path).map(|route| format!("/{}", route.captures(path).unwrap()[2]));
         assert_eq!(renewed.as_deref(), expected, "{path}");
     }
 }
@@ -83,8 +89,9 @@ fn groups_of_a_path() {
 fn a_listener_keeps_to_itself() {
     let entry = |host: &str, port, listener: &str, name: &str, matcher: Matcher| {
         let backend = Backend { namespace: "n".into(), service: name.into(), port: Port::Number(80) };
-        let action = Action::of_ingress(&Wishes::of(None).0, Some(backend));
-        let route = Route::new("n", Place::Listener(port, listener.into()), Arc::new(matcher), Arc::new(action));
+        let action = Action { shares: vec![Share { backend: Ok(backend), weight: 1, filters: Filters::default() }], ..Action::default() };
+        let attachment = if name == "raw" { Attachment::TlsListener } else { Attachment::Listener };
+        let route = Route::new("n", attachment(port, listener.into()), Arc::new(matcher), Arc::new(action));
         Entry { age: (None, String::new(), name.into()), host: host.into(), route }
     };
     let all = || Matcher::path(PathMatch::Prefix("/".into()));
@@ -95,13 +102,19 @@ fn a_listener_keeps_to_itself() {
         entry("", 80, "", "post", post),
         entry("", 80, "", "asks", asks),
         entry("a.com", 80, "a.com", "near", Matcher::path(PathMatch::Exact("/near".into()))),
+        entry("", 80, "", "raw", all()),
+        entry("named.com", 80, "", "raw", all()),
         entry("", 81, "", "other", all()),
         entry("b.raw.com", 80, ".raw.com", "raw", all()),
     ];
     let mut listeners = HashMap::<u16, Listeners>::new();
-    for (port, pattern, mode) in
-        [(80, "", Mode::Http), (80, "a.com", Mode::Http), (80, ".raw.com", Mode::Passthrough), (81, "", Mode::Http)]
-    {
+    for (port, pattern, mode) in [
+        (80, "", Mode::Http),
+        (80, "a.com", Mode::Http),
+        (80, ".raw.com", Mode::Passthrough),
+        (81, "", Mode::Http),
+        (80, "", Mode::Passthrough),
+    ] {
         listeners.entry(port).or_default().push(pattern, "n", mode);
     }
     let routes = Routes::new(&[], entries, listeners, Arc::default());
@@ -122,6 +135,11 @@ fn a_listener_keeps_to_itself() {
     assert_eq!(stream("b.raw.com", 80), Some((Mode::Passthrough, Some("raw"))));
     assert_eq!(stream("c.raw.com", 80), Some((Mode::Passthrough, None)));
     assert_eq!((stream("a.com", 80), stream("b.raw.com", 81)), (None, None));
+    assert_eq!(
+        (stream("named.com", 80), stream("x", 80)),
+        (Some((Mode::Passthrough, Some("raw"))), None),
+        "beside an older HTTPS listener"
+    );
     assert!(routes.has_streams(80) && !routes.has_streams(81));
 }
 
@@ -132,17 +150,17 @@ fn annotated(ingress: &Ingress, notes: &[(&str, &str)]) -> Arc<Ingress> {
     Arc::new(ingress)
 }
 
-/// The Service, and the path that it hears.
+/// The Service, and the path with its matched prefix replaced by `/x`.
 fn outcome(routes: &Routes, host: &str, path: &str) -> String {
     let Some(route) = find(routes, host, path) else { return "none".into() };
-    let path = route.action.filters.path.as_ref().map_or(path.into(), |new| route.renewed(new, path));
+    let path = route.renewed(&NewPath::Prefix("/x".into()), path);
     format!("{} {path}", service(Some(route)).unwrap())
 }
 
 #[test]
 fn a_path_is_judged_by_what_it_means() {
     let paths = [path("/public", "Prefix", "open"), path("/admin", "Prefix", "closed"), path("/%7euser", "Exact", "user")];
-    let routes = Routes::new(&[ingress("a", json!({"rules": [{"http": {"paths": paths}}]}))], Vec::new(), HashMap::new(), Arc::default());
+    let routes = table(&[ingress("a", json!({"rules": [{"http": {"paths": paths}}]}))]);
     for (path, expected) in [
         ("/public/../admin/a", "closed /x/a"),
         ("/public/%2e%2e%2fadmin", "closed /x"),
@@ -164,10 +182,9 @@ fn an_expression_does_not_hide_longer_paths() {
         annotated(&of("solver", "/.well-known/acme-challenge/t"), &[]),
         annotated(&of("same", "/itself"), &[("rewrite-target", "/itself"), ("use-regex", "true")]),
     ];
-    let routes = Routes::new(&ingresses, Vec::new(), HashMap::new(), Arc::default());
-    assert_eq!(outcome(&routes, "a.com", "/a"), "app /v1/a");
-    assert_eq!(outcome(&routes, "a.com", "/.well-known/acme-challenge/t"), "solver /.well-known/acme-challenge/t");
-    assert_eq!(outcome(&routes, "a.com", "/itself/a"), "same /itself/a");
+    let routes = table(&ingresses);
+    let found = ["/a", "/.well-known/acme-challenge/t", "/itself/a"].map(|path| service(find(&routes, "a.com", path)).unwrap());
+    assert_eq!(found, ["app", "solver", "same"]);
 }
 
 #[test]
@@ -177,7 +194,7 @@ fn a_default_backend_has_the_hosts_of_its_ingress() {
         annotated(&ingress(name, spec), &[("rewrite-target", "/$2")])
     };
     let ingresses = [of("a", json!([{"host": "a.com"}])), of("b", json!([{"host": "b.com"}])), of("c", json!([]))];
-    let routes = Routes::new(&ingresses, Vec::new(), HashMap::new(), Arc::default());
-    assert_eq!(["a.com", "b.com", "x.com"].map(|host| outcome(&routes, host, "/p")), ["a /p", "b /p", "c /p"]);
-    assert_eq!(outcome(&Routes::new(&ingresses[..2], Vec::new(), HashMap::new(), Arc::default()), "x.com", "/p"), "a /p");
+    let routes = table(&ingresses);
+    assert_eq!(["a.com", "b.com", "x.com"].map(|host| outcome(&routes, host, "/p")), ["a /x/p", "b /x/p", "c /x/p"]);
+    assert_eq!(outcome(&table(&ingresses[..2]), "x.com", "/p"), "a /x/p");
 }

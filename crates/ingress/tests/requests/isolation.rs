@@ -40,8 +40,12 @@ impl World {
         self.controller.stop();
         self.controller.join().await;
         self.controller = self.tasks.child();
-        let options = Options { ingress: true, ingress_http_port: self.ports.0, ingress_https_port: self.ports.1 };
-        Ingress::open(&options, LOCAL).await.unwrap().start(&self.client, None, &[], &self.controller).unwrap();
+        let options = Options { http_port: self.ports.0, https_port: self.ports.1, ..Options::default() };
+        Ingress::open(&options, LOCAL)
+            .await
+            .unwrap()
+            .start(&self.client, Role::ControlPlane { admin: self.client.clone() }, None, &self.controller)
+            .unwrap();
     }
 }
 
@@ -70,6 +74,9 @@ async fn the_first_namespace_keeps_its_host() {
     let canary = json!({nginx("canary"): "true", nginx("canary-weight"): "100"});
     world.apply(OTHER, "canary", canary, json!({"rules": [path_rule(HOST, "/cart")]})).await;
     world.apply(OTHER, "guard", json!({nginx("server-snippet"): "deny all;"}), json!({"rules": [path_rule(HOST, "/x")]})).await;
+    world.apply(OTHER, "alias", json!({nginx("server-alias"): HOST}), json!({"rules": [path_rule("own.test", "/cart/pay")]})).await;
+    let host_wide = json!({nginx("app-root"): "/x", nginx("auth-tls-secret"): "pair"});
+    world.apply(OTHER, "host-wide", host_wide, json!({"rules": [path_rule(HOST, "/y")]})).await;
     let spec = json!({
         "rules": [path_rule(HOST, "/cart"), path_rule(HOST, "/cart/pay"), path_rule("*.example.com", "/"), path_rule("", "/")],
         "defaultBackend": {"service": {"name": "shop", "port": {"number": 80}}},
@@ -122,7 +129,7 @@ async fn guards_fail_closed_and_untrusted_headers_are_dropped() {
     world.service("shop", &[backend().await]).await;
     for (name, path, annotations) in [
         ("snippet", "/cart/a", json!({nginx("configuration-snippet"): "deny all;"})),
-        ("pcre", "/cart/b(?!/public)", json!({nginx("use-regex"): "true", nginx("allowlist-source-range"): "192.0.2.0/24"})),
+        ("pcre", "/cart/b(?!/public", json!({nginx("use-regex"): "true", nginx("allowlist-source-range"): "192.0.2.0/24"})),
         ("https", "/cart/c", json!({nginx("force-ssl-redirect"): "True"})),
     ] {
         world.apply("default", name, annotations, json!({"rules": [path_rule(HOST, path)]})).await;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod isolation;
+mod nginx;
 mod protocols;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use apiserver::ApiServer;
 use base::Tasks;
 use client::{Client, InProcessUser};
-use ingress::{Ingress, Options};
+use ingress::{Ingress, Options, Role};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use store::{Engine, EngineOptions, Kv, PutRequest};
@@ -56,6 +57,8 @@ struct World {
     ports: (u16, u16),
     tasks: Tasks,
     controller: Tasks,
+    metrics: prometheus_client::registry::Registry,
+    log: tempfile::NamedTempFile,
 }
 
 impl Drop for World {
@@ -74,14 +77,17 @@ async fn world_with(gateways: bool) -> World {
     let server = ApiServer::for_tests(apiserver::Options::default(), kv.clone()).unwrap();
     server.start(&tasks).await.unwrap();
     let client = client::in_process(server.service(), InProcessUser::new("root", &["system:masters"]));
-    let options = Options { ingress: true, ingress_http_port: 0, ingress_https_port: 0 };
-    let entrance = Ingress::open(&options, LOCAL).await.unwrap();
-    let ports = entrance.ports();
-    let controller = tasks.child();
-    entrance
-        .start(&client, gateways.then_some(&client), &["192.0.2.7".parse().unwrap(), "2001:db8::7".parse().unwrap()], &controller)
-        .unwrap();
-    World { client, kv, ports, tasks, controller }
+    let options = Options {
+        addresses: vec!["192.0.2.7".parse().unwrap(), "2001:db8::7".parse().unwrap()],
+        gateway_api: gateways,
+        nginx_classes: vec!["nginx".into()],
+        cluster_domain: "cluster.local".into(),
+        ..Options::default()
+    };
+    let ingress = Ingress::open(&options, LOCAL).await.unwrap();
+    let (ports, controller, log) = (ingress.ports(), tasks.child(), tempfile::NamedTempFile::new().unwrap());
+    let metrics = ingress.start(&client, Role::ControlPlane { admin: client.clone() }, log.reopen().ok(), &controller).unwrap();
+    World { client, kv, ports, tasks, controller, metrics, log }
 }
 
 impl World {
@@ -114,7 +120,7 @@ impl World {
         ask(&mut stream, host, path).await
     }
 
-    /// Changes reach the entrance a moment later.
+    /// Changes reach the controller a moment later.
     async fn until(&self, host: &str, path: &str, part: &str) -> String {
         loop {
             let answer = self.ask(host, path).await;
@@ -263,7 +269,7 @@ impl World {
         let object = kube::core::DynamicObject::new(name, &kind).data(json!({ "spec": spec }));
         loop {
             match api.create(&PostParams::default(), &object).await {
-                // The kinds come while the entrance serves Ingresses already.
+                // The kinds come while the controller serves Ingresses already.
                 Err(kube::Error::Api(status)) if status.code == 404 => tokio::time::sleep(std::time::Duration::from_millis(5)).await,
                 outcome => break outcome.map(drop).map_err(|error| error.to_string()),
             }

@@ -109,6 +109,7 @@ pub fn apiserver(node: &Installation) -> Result<apiserver::Options> {
     if !is_set("authorization-mode") && !is_set("authorization-config") {
         options.auth.authorization_mode = vec!["Node".into(), "RBAC".into()];
     }
+    options.admission.ingress_check = Some(ingress::warnings);
     options.auth.node_isolation = Some(apiserver::node_isolation::NodeIsolation {
         pod_cidrs: node.networking().pod_cidr.iter().copied().filter(|_| !config.has_external_cni()).collect(),
         cluster_domain: config.service_dns_domain.clone(),

@@ -125,11 +125,17 @@ keys! {
     /// Directory of manifests to keep applied; by default addons in the config directory
     "addons-dir", ControlPlane, Path, addons_dir: Option<PathBuf> = null;
     /// Run the ingress controller (Ingress and Gateway API) on this node
-    "ingress", ControlPlane, Switch, ingress: bool = false;
+    "ingress", Node, Switch, ingress: bool = false;
     /// HTTP port of the ingress controller
-    "ingress-http-port", ControlPlane, Number, ingress_http_port: u16 = 80;
+    "ingress-http-port", Node, Number, ingress_http_port: u16 = 80;
     /// HTTPS port of the ingress controller
-    "ingress-https-port", ControlPlane, Number, ingress_https_port: u16 = 443;
+    "ingress-https-port", Node, Number, ingress_https_port: u16 = 443;
+    /// Log the ingress controller's requests to ingress-access.log in the data directory
+    "ingress-access-log", Node, Switch, ingress_access_log: bool = false;
+    /// Address of the ingress controller's metrics; port 0 turns them off
+    "ingress-metrics-address", Node, Text, ingress_metrics_address: std::net::SocketAddr = "127.0.0.1:10254";
+    /// IngressClasses to serve in place of ingress-nginx, with its defaults
+    "ingress-nginx-class", Cluster, List, ingress_nginx_class: Vec<String> = [];
     /// Serve the web dashboard over HTTPS on this node; each user signs in with their own token
     "dashboard", ControlPlane, Switch, dashboard: bool = false;
     /// HTTPS port of the dashboard

@@ -176,14 +176,8 @@ impl ControlPlane {
     }
 
     async fn start_addons(&self) -> Result<()> {
-        if self.node.config.ingress {
-            let parts = (self.node.clone(), self.admin.clone(), access::account(&self.server, "oxikube", ingress::ACCOUNT));
-            let start = move |tasks: Tasks| {
-                let (node, admin, client) = parts.clone();
-                async move { ingress::start(&node, &admin, &client, &tasks).await }
-            };
-            self.supervisor.start("ingress", start).await?;
-        }
+        let account = access::account(&self.server, "oxikube", ingress::ACCOUNT);
+        ingress::start_on_control_plane(&self.node, &self.admin, account, &self.supervisor).await?;
         if self.node.config.dashboard {
             let node = self.node.clone();
             self.supervisor.start("dashboard", move |tasks| crate::shared_dashboard::start(node.clone(), tasks)).await?;

@@ -52,6 +52,7 @@ pub async fn apply(client: &Client, node: &Installation, previous: Option<&Confi
         let port = node.config.has(Addon::Coredns).then(|| super::node::DNS_PORT.to_string());
         wanted.insert(controllers::NODE_DNS_LABEL.into(), json!(port));
     }
+    wanted.insert(ingress::ENABLED_LABEL.into(), json!(node.config.ingress.then_some("true")));
     wanted.retain(|key, value| *value != json!(current.metadata.labels.as_ref().and_then(|labels| labels.get(key))));
     let mut patch = json!({ "metadata": { "labels": wanted } });
     let present = current.spec.and_then(|spec| spec.taints).unwrap_or_default();

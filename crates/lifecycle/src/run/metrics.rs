@@ -122,6 +122,27 @@ pub async fn serve_datastore(frontend: Arc<etcd::Frontend>, urls: Option<&str>, 
     Ok(())
 }
 
+pub async fn serve_ingress(handler: serve::plain::Handler, address: SocketAddr, supervisor: &Supervisor, tasks: &Tasks) -> Result<()> {
+    if address.port() == 0 {
+        return Ok(());
+    }
+    let serving = tasks.clone();
+    let bind = move || {
+        let (handler, tasks) = (handler.clone(), serving.clone());
+        async move {
+            match serve::plain::bind(address).await {
+                Ok(listener) => tasks.spawn_critical("ingress-metrics", serve::plain::serve(listener, handler)),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => return Ok(Port::InUse),
+                Err(error) => bail!("--ingress-metrics-address {address}: {error}"),
+            }
+            Ok(Port::Bound)
+        }
+        .boxed()
+    };
+    let warning = format!("ingress metrics are not served: {address} is in use. Free it, or set --ingress-metrics-address");
+    listen(Box::new(bind), warning, supervisor.clone(), tasks.clone()).await
+}
+
 #[derive(PartialEq)]
 enum Port {
     Bound,

@@ -23,6 +23,7 @@ pub async fn start(node: &Installation, supervisor: &Supervisor) -> Result<Clien
     let (cni_directory, client) = tokio::try_join!(node::start_runtime(node.clone(), supervisor), connect(&node, supervisor))?;
     let (own, api, handle) = (node.clone(), client.clone(), supervisor.clone());
     supervisor.keep("cluster-settings", move || follow_settings(own.clone(), api.clone(), handle.clone()));
+    super::ingress::start_on_worker(&node, &client, supervisor).await?;
     Agents::new(node, Access::Network { client: client.clone() }, None)?.start(supervisor, cni_directory).await?;
     Ok(client)
 }

@@ -9,7 +9,7 @@ const REACHED_AT: [IpAddr; 2] = [IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), IpAd
 
 struct Cluster;
 
-impl Look for Cluster {
+impl Lookup for Cluster {
     fn service(&self, _: &str, name: &str) -> Option<Arc<Service>> {
         let service =
             json!({"metadata": {"name": name}, "spec": {"ports": [{"port": 80}, {"name": "dns", "port": 53, "protocol": "UDP"}]}});
@@ -53,7 +53,7 @@ fn world(listeners: Value, routes: Vec<(&'static str, Object<RouteSpec>)>) -> Wo
         reached_at: &REACHED_AT,
         owners: Arc::default(),
         now: Timestamp::UNIX_EPOCH,
-        look: &Cluster,
+        lookup: &Cluster,
     }
 }
 
@@ -172,7 +172,7 @@ fn a_port_that_another_gateway_has() {
         (json!({"protocol": "TCP"}), json!({"protocol": "TCP"}), ["TCPRoute", "TCPRoute"]),
         (json!({"protocol": "TCP"}), json!({"protocol": "HTTP"}), ["TCPRoute", "HTTPRoute"]),
         (json!({"protocol": "HTTP"}), raw.clone(), ["HTTPRoute", "TLSRoute"]),
-        (json!({"protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "good"}]}}), raw, ["HTTPRoute", "TLSRoute"]),
+        (raw, json!({"protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "good"}]}}), ["TLSRoute", "HTTPRoute"]),
     ] {
         let listener = |mut listener: Value| {
             (listener["name"], listener["port"]) = (json!("one"), json!(90));

@@ -30,6 +30,7 @@ mod hollow;
 mod image_store;
 mod images;
 mod ingress;
+mod ingress_workers;
 mod jobs;
 mod kubeadm;
 mod kubeadm_planes;
@@ -120,6 +121,7 @@ const HOST_TESTS: &[HostTest] = &[
     ("topology::nat_vxlan_and_new_addresses", topology::run),
     ("upgrades::kubeadm", kubeadm::changes),
     ("configuration::one_node_through_its_life", configuration::run),
+    ("ingress::on_a_worker", ingress_workers::run),
     ("safety::ha_cluster_survives", safety::run),
     ("upgrades::kubeadm_planes", kubeadm_planes::run),
     ("upgrades::planes", upgrades::run),

@@ -20,27 +20,27 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use crate::body::Held;
-use crate::letter::{CONNECT_TIMEOUT, IDLE};
+use crate::body::RequestBody;
+use crate::upstream::{CONNECT_TIMEOUT, IDLE};
 
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Bounds connections to pods: a single HTTP/2 client connection can need hundreds.
 static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(connections::Budget::of_process().ingress_backends));
 
-struct Line {
+struct BackendConnection {
     permit: SemaphorePermit<'static>,
     pod: SocketAddr,
-    asks: SendRequest<Held>,
+    asks: SendRequest<RequestBody>,
     wire: Wire,
 }
 
 /// Boxed, since it is large and goes from hand to hand.
-type Wire = Box<Connection<TokioIo<TcpStream>, Held>>;
+type Wire = Box<Connection<TokioIo<TcpStream>, RequestBody>>;
 
 #[derive(Default)]
 struct Kept {
-    lines: HashMap<SocketAddr, Vec<(Line, Instant)>>,
+    connections: HashMap<SocketAddr, Vec<(BackendConnection, Instant)>>,
     is_watched: bool,
 }
 
@@ -58,45 +58,50 @@ pub enum Fault {
 }
 
 /// `make`: the request, perhaps once more. `repeats`: it does no harm if the pod hears it twice.
-pub async fn ask(pod: SocketAddr, make: impl Fn() -> Request<Held>, repeats: bool) -> Result<Response<Heard>, Fault> {
+pub async fn ask(
+    pod: SocketAddr,
+    connect_timeout: Duration,
+    make: impl Fn() -> Request<RequestBody>,
+    repeats: bool,
+) -> Result<Response<UpstreamBody>, Fault> {
     // A pod may end a connection whenever nothing is asked, also while the next request is on its way.
-    while let Some(line) = kept(pod) {
-        match line.ask(make()).await {
+    while let Some(connection) = kept(pod) {
+        match connection.ask(make()).await {
             Ok(answer) => return Ok(answer),
             Err((error, was_sent)) if was_sent && !repeats => return Err(Fault::Broken(error.to_string())),
             Err(_) => {}
         }
     }
-    let line = Line::open(pod).await?;
-    line.ask(make()).await.map_err(|(error, _)| Fault::Broken(error.to_string()))
+    let connection = BackendConnection::open(pod, connect_timeout).await?;
+    connection.ask(make()).await.map_err(|(error, _)| Fault::Broken(error.to_string()))
 }
 
-fn kept(pod: SocketAddr) -> Option<Line> {
-    KEPT.with_borrow_mut(|kept| kept.lines.get_mut(&pod)?.pop()).map(|(line, _)| line)
+fn kept(pod: SocketAddr) -> Option<BackendConnection> {
+    KEPT.with_borrow_mut(|kept| kept.connections.get_mut(&pod)?.pop()).map(|(connection, _)| connection)
 }
 
 /// The permit must live as long as the connection.
-pub async fn connect(pod: SocketAddr) -> Result<(TcpStream, SemaphorePermit<'static>), Fault> {
+pub async fn connect(pod: SocketAddr, timeout: Duration) -> Result<(TcpStream, SemaphorePermit<'static>), Fault> {
     if SOCKETS.available_permits() == 0 {
-        KEPT.with_borrow_mut(|kept| kept.lines.clear());
+        KEPT.with_borrow_mut(|kept| kept.connections.clear());
     }
     let permit = tokio::time::timeout(CONNECT_TIMEOUT, SOCKETS.acquire()).await.ok().and_then(Result::ok);
     let permit = permit.ok_or_else(|| Fault::Connect("too many connections to backends".into()))?;
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(pod)).await;
+    let stream = tokio::time::timeout(timeout, TcpStream::connect(pod)).await;
     let stream = stream.map_err(|_| Fault::Connect("timed out".into()))?.map_err(|error| Fault::Connect(error.to_string()))?;
     stream.set_nodelay(true).map_err(|error| Fault::Connect(error.to_string()))?;
     Ok((stream, permit))
 }
 
-impl Line {
-    async fn open(pod: SocketAddr) -> Result<Self, Fault> {
-        let (stream, permit) = connect(pod).await?;
+impl BackendConnection {
+    async fn open(pod: SocketAddr, timeout: Duration) -> Result<Self, Fault> {
+        let (stream, permit) = connect(pod, timeout).await?;
         let (asks, wire) = handshake(TokioIo::new(stream)).await.map_err(|error| Fault::Broken(error.to_string()))?;
         Ok(Self { permit, pod, asks, wire: Box::new(wire) })
     }
 
     /// An error says whether the pod may have heard the request.
-    async fn ask(self, request: Request<Held>) -> Result<Response<Heard>, (hyper::Error, bool)> {
+    async fn ask(self, request: Request<RequestBody>) -> Result<Response<UpstreamBody>, (hyper::Error, bool)> {
         let Self { permit, pod, mut asks, wire } = self;
         let said = request.body().clone();
         let mut wire = Some(wire);
@@ -113,7 +118,7 @@ impl Line {
             let was_sent = error.take_message().is_none();
             (error.into_error(), was_sent)
         })?;
-        let line = match wire {
+        let connection = match wire {
             // Some clients read nothing before they have said all, so that must not wait for them.
             Some(wire) if !said.is_end_stream() => {
                 tokio::spawn(async move { (wire.await, permit) });
@@ -121,7 +126,7 @@ impl Line {
             }
             wire => wire.map(|wire| Self { permit, pod, asks, wire }),
         };
-        Ok(answer.map(|body| Heard { body, line }.settled()))
+        Ok(answer.map(|body| UpstreamBody { body, connection }.settled()))
     }
 
     /// Keeps it for the next request, if it can bear one.
@@ -131,7 +136,7 @@ impl Line {
             return;
         }
         KEPT.with_borrow_mut(|kept| {
-            kept.lines.entry(self.pod).or_default().push((self, base::clock::monotonic()));
+            kept.connections.entry(self.pod).or_default().push((self, base::clock::monotonic()));
             if !std::mem::replace(&mut kept.is_watched, true) {
                 tokio::spawn(watch());
             }
@@ -147,13 +152,14 @@ impl Line {
 /// Closes what has been idle for long, and what pods have ended.
 async fn watch() {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(SWEEP_INTERVAL).await;
         let is_over = KEPT.with_borrow_mut(|kept| {
-            kept.lines.retain(|_, lines| {
-                lines.retain_mut(|(line, since)| since.elapsed() < IDLE && SOCKETS.available_permits() > 0 && line.is_idle());
-                !lines.is_empty()
+            kept.connections.retain(|_, connections| {
+                connections
+                    .retain_mut(|(connection, since)| since.elapsed() < IDLE && SOCKETS.available_permits() > 0 && connection.is_idle());
+                !connections.is_empty()
             });
-            kept.is_watched = !kept.lines.is_empty();
+            kept.is_watched = !kept.connections.is_empty();
             !kept.is_watched
         });
         if is_over {
@@ -163,19 +169,19 @@ async fn watch() {
 }
 
 /// The body of an answer.
-pub struct Heard {
+pub struct UpstreamBody {
     body: Incoming,
     /// Where it comes from, unless a task of its own moves that on.
-    line: Option<Line>,
+    connection: Option<BackendConnection>,
 }
 
-impl From<Incoming> for Heard {
+impl From<Incoming> for UpstreamBody {
     fn from(body: Incoming) -> Self {
-        Self { body, line: None }
+        Self { body, connection: None }
     }
 }
 
-impl Heard {
+impl UpstreamBody {
     fn settled(mut self) -> Self {
         if self.body.is_end_stream() {
             self.release();
@@ -184,24 +190,24 @@ impl Heard {
     }
 
     fn release(&mut self) {
-        if let Some(line) = self.line.take() {
-            line.keep();
+        if let Some(connection) = self.connection.take() {
+            connection.keep();
         }
     }
 }
 
-impl Body for Heard {
+impl Body for UpstreamBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let Self { body, line } = &mut *self;
-        let Some(Line { wire, .. }) = line else { return Pin::new(body).poll_frame(context) };
+        let Self { body, connection } = &mut *self;
+        let Some(BackendConnection { wire, .. }) = connection else { return Pin::new(body).poll_frame(context) };
         let mut quiet = Context::from_waker(Waker::noop());
         let mut frame = Pin::new(&mut *body).poll_frame(&mut quiet);
         if frame.is_pending() {
             if Pin::new(wire).poll(context).is_ready() {
-                *line = None;
+                *connection = None;
             }
             frame = Pin::new(&mut *body).poll_frame(&mut quiet);
         }
@@ -247,8 +253,8 @@ mod tests {
     }
 
     async fn heard(pod: SocketAddr, repeats: bool) -> Option<Bytes> {
-        let make = || Request::get("/").header("host", "x").body(Held::empty()).unwrap();
-        Some(ask(pod, make, repeats).await.ok()?.into_body().collect().await.unwrap().to_bytes())
+        let make = || Request::get("/").header("host", "x").body(RequestBody::empty()).unwrap();
+        Some(ask(pod, CONNECT_TIMEOUT, make, repeats).await.ok()?.into_body().collect().await.unwrap().to_bytes())
     }
 
     #[tokio::test]
