@@ -57,7 +57,9 @@ pub fn add(env: &Env, conf: &NetConf) -> Result<String, CniError> {
     let wired = LinuxNet::here().map_err(CniError::from).and_then(|host| {
         let wired = wire(&host, env, conf, &owner, &ips)?;
         if !conf.runtime_config.port_mappings.is_empty() {
-            Ipam::open(&conf.data_dir, &conf.name)?.note_ports(&owner, &conf.runtime_config.port_mappings)?;
+            // Locked until the rules exist, or the agent takes them for flushed and restores them.
+            let ipam = Ipam::open(&conf.data_dir, &conf.name)?;
+            ipam.note_ports(&owner, &conf.runtime_config.port_mappings)?;
             ports::open(&host, &conf.bridge, &conf.runtime_config.port_mappings, &ips)?;
         }
         Ok(wired)
