@@ -25,7 +25,7 @@ fn walk(check: impl Fn(&str, &dyn Row, &Value)) {
 fn complete(row: &dyn Row) -> Value {
     let info = row.info();
     let missing = || panic!("{} {} has no fixture in rows/tests/fixtures.rs", info.api_version(), info.kind);
-    let mut value = fixtures::fixture(info).unwrap_or_else(missing);
+    let mut value = fixtures::fixture(info.group, info.version, info.kind).unwrap_or_else(missing);
     value["apiVersion"] = json!(info.api_version());
     value["kind"] = json!(info.kind);
     if info.is_namespaced() && value["metadata"]["namespace"].is_null() {

@@ -1,22 +1,45 @@
-//! A small object of every row that can be created as it is.
+//! A small object of every row that can be created as it is. `make compare` includes this file too, so it may use only serde_json.
 
 use serde_json::{Value, json};
 
-use crate::kind::KindInfo;
-
 /// Without apiVersion and kind: the walk adds them, and the namespace.
-pub fn fixture(info: &KindInfo) -> Option<Value> {
-    let value = match info.group {
-        "" => core(info.kind)?,
-        "apps" | "batch" | "autoscaling" | "policy" => workloads(info.version, info.kind)?,
-        "networking.k8s.io" | "discovery.k8s.io" | "events.k8s.io" | "coordination.k8s.io" => network(info.kind)?,
-        "authentication.k8s.io" | "authorization.k8s.io" | "rbac.authorization.k8s.io" | "certificates.k8s.io" => access(info.kind)?,
-        "storage.k8s.io" | "node.k8s.io" | "scheduling.k8s.io" | "resource.k8s.io" if info.version == "v1beta1" => older(info.kind)?,
-        "storage.k8s.io" | "node.k8s.io" | "scheduling.k8s.io" | "resource.k8s.io" => node(info.kind)?,
-        "internal.apiserver.k8s.io" | "storagemigration.k8s.io" => node(info.kind)?,
-        _ => server(info.kind)?,
+pub fn fixture(group: &str, version: &str, kind: &str) -> Option<Value> {
+    let value = match group {
+        "" => core(kind)?,
+        "apps" | "batch" | "autoscaling" | "policy" => workloads(version, kind)?,
+        "networking.k8s.io" | "discovery.k8s.io" | "events.k8s.io" | "coordination.k8s.io" => network(kind)?,
+        "authentication.k8s.io" | "authorization.k8s.io" | "rbac.authorization.k8s.io" | "certificates.k8s.io" => access(kind)?,
+        "storage.k8s.io" | "node.k8s.io" | "scheduling.k8s.io" | "resource.k8s.io" if version == "v1beta1" => older(kind)?,
+        "storage.k8s.io" | "node.k8s.io" | "scheduling.k8s.io" | "resource.k8s.io" => node(kind)?,
+        "internal.apiserver.k8s.io" | "storagemigration.k8s.io" => node(kind)?,
+        _ => server(kind)?,
     };
     Some(named(value))
+}
+
+/// Sets the field at a dotted path, in which numbers are list indexes. Null removes it.
+pub fn put(value: &mut Value, path: &str, new: Value) {
+    let (first, rest) = path.split_once('.').map_or((path, None), |(first, rest)| (first, Some(rest)));
+    let position: Option<usize> = first.parse().ok().filter(|_| !value.is_object());
+    if value.is_null() {
+        *value = if position.is_some() { json!([]) } else { json!({}) };
+    }
+    match (value, position, rest) {
+        (Value::Array(list), Some(position), None) if new.is_null() => _ = list.remove(position),
+        (Value::Array(list), Some(position), rest) => {
+            if position == list.len() {
+                list.push(Value::Null);
+            }
+            match rest {
+                Some(rest) => put(&mut list[position], rest, new),
+                None => list[position] = new,
+            }
+        }
+        (Value::Object(fields), None, None) if new.is_null() => _ = fields.remove(first),
+        (Value::Object(fields), None, None) => _ = fields.insert(first.to_owned(), new),
+        (Value::Object(fields), None, Some(rest)) => put(fields.entry(first).or_insert(Value::Null), rest, new),
+        (value, ..) => panic!("{path} is not in {value}"),
+    }
 }
 
 fn named(mut value: Value) -> Value {

@@ -38,35 +38,11 @@ fn parse(line: &str) -> Option<Rule<'_>> {
     Some(Rule { line, row: *row, write, warns, before, change, expected, is_missing })
 }
 
-fn put(value: &mut Value, path: &str, new: Value) {
-    let (first, rest) = path.split_once('.').map_or((path, None), |(first, rest)| (first, Some(rest)));
-    let position: Option<usize> = first.parse().ok().filter(|_| !value.is_object());
-    if value.is_null() {
-        *value = if position.is_some() { json!([]) } else { json!({}) };
-    }
-    match (value, position, rest) {
-        (Value::Array(list), Some(position), None) if new.is_null() => _ = list.remove(position),
-        (Value::Array(list), Some(position), rest) => {
-            if position == list.len() {
-                list.push(Value::Null);
-            }
-            match rest {
-                Some(rest) => put(&mut list[position], rest, new),
-                None => list[position] = new,
-            }
-        }
-        (Value::Object(fields), None, None) if new.is_null() => _ = fields.remove(first),
-        (Value::Object(fields), None, None) => _ = fields.insert(first.to_owned(), new),
-        (Value::Object(fields), None, Some(rest)) => put(fields.entry(first).or_insert(Value::Null), rest, new),
-        (value, ..) => panic!("{path} is not in {value}"),
-    }
-}
-
 fn changed(mut value: Value, changes: &str, line: &str) -> Value {
     let changes = if changes == "-" { "" } else { changes };
     let changes: Value = serde_saphyr::from_str(&format!("{{{changes}}}")).unwrap_or_else(|error| panic!("{line}: {error}"));
     for (path, new) in changes.as_object().expect("a mapping") {
-        put(&mut value, path, new.clone());
+        fixtures::put(&mut value, path, new.clone());
     }
     value
 }
