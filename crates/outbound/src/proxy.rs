@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use futures::future::{TryFutureExt, ready, try_join};
+use futures::future::{FutureExt, TryFutureExt, ready, try_join};
 use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::{HeaderValue, Request, Uri};
 use http_body_util::Empty;
@@ -96,7 +96,7 @@ impl Proxy {
             socks = socks.with_auth(user.to_owned(), password.to_owned());
         }
         let target: Uri = target.parse().map_err(io::Error::other)?;
-        socks.oneshot(target).await.map(TokioIo::into_inner).map_err(|error| io::Error::other(error.to_string()))
+        socks.oneshot(target).boxed().await.map(TokioIo::into_inner).map_err(|error| io::Error::other(error.to_string()))
     }
 }
 
@@ -113,6 +113,6 @@ pub async fn tunnel(stream: Stream, target: &str, authorization: Option<&HeaderV
         }
         hyper::upgrade::on(response).await.map_err(io::Error::other)
     };
-    let (upgraded, ()) = try_join(exchange, connection.with_upgrades().map_err(io::Error::other)).await?;
+    let (upgraded, ()) = try_join(exchange, connection.with_upgrades().map_err(io::Error::other).boxed()).await?;
     Ok(Box::new(TokioIo::new(upgraded)))
 }

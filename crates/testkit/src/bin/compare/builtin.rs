@@ -136,14 +136,17 @@ pub fn rules(comparison: &mut Comparison, resources: &[Resource]) -> Result<()> 
         let columns: Vec<&str> = line.split(" | ").collect();
         let subject = columns[0].trim_end_matches(" warns");
         let (kind, write) = subject.split_once(' ').unwrap_or((subject, "create"));
-        let Some(resource) = resources.iter().find(|resource| format!("/{}", resource.name).ends_with(&format!("/{kind}"))) else { continue };
+        let Some(resource) = resources.iter().find(|resource| format!("/{}", resource.name).ends_with(&format!("/{kind}"))) else {
+            continue;
+        };
         match columns[1..] {
             [change, _] => {
                 let object = changed(resource.fixture.clone(), change)?;
                 comparison.case(&format!("rules {kind} {change}"), |server| resource.dry_run(server, &object))?;
             }
             [before, change, _] => {
-                comparison.case(&format!("rules {subject} {before} => {change}"), |server| update(server, resource, write, before, change))?;
+                comparison
+                    .case(&format!("rules {subject} {before} => {change}"), |server| update(server, resource, write, before, change))?;
             }
             _ => {}
         }

@@ -29,7 +29,9 @@ pub fn response(mut response: Value) -> Value {
 fn mask(value: &mut Value) {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| Regex::new(VOLATILE).expect("a valid pattern"));
     match value {
-        Value::String(string) if string.bytes().any(|byte| byte.is_ascii_digit()) => *string = PATTERN.replace_all(string, "_").into_owned(),
+        Value::String(string) if string.bytes().any(|byte| byte.is_ascii_digit()) => {
+            *string = PATTERN.replace_all(string, "_").into_owned()
+        }
         Value::Array(items) => items.iter_mut().for_each(mask),
         Value::Object(fields) => {
             for (name, value) in fields {
@@ -54,7 +56,8 @@ fn group_causes(status: &mut Value) {
     let mut grouped = Map::new();
     for cause in &causes {
         let messages = grouped.entry(text(&cause["field"])).or_insert(Value::Null);
-        *messages = json!(format!("{}[{}] {}; ", text(messages), text(&cause["reason"]).trim_start_matches("FieldValue"), text(&cause["message"])));
+        *messages =
+            json!(format!("{}[{}] {}; ", text(messages), text(&cause["reason"]).trim_start_matches("FieldValue"), text(&cause["message"])));
     }
     status["details"]["causes"] = grouped.into();
     status["message"] = json!(text(&status["message"]).split(" is invalid").next());

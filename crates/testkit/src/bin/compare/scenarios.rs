@@ -44,7 +44,8 @@ impl Step {
         let (method, path) = request.split_once(' ').context("a request is METHOD PATH")?;
         let headers = self.headers.iter().map(|(name, value)| (name.as_str(), if value == "$ITEM" { crate::text(item) } else { value }));
         let body = serde_json::from_str(&self.body.to_string().replace("\"$ITEM\"", &item.to_string()))?;
-        let response = if method == "WAIT" { server.wait_for(path, 200)? } else { server.send(method, path, &headers.collect::<Vec<_>>(), &body)? };
+        let response =
+            if method == "WAIT" { server.wait_for(path, 200)? } else { server.send(method, path, &headers.collect::<Vec<_>>(), &body)? };
         Ok(match &self.only {
             Some(pointer) => json!({"code": response["code"], "only": response.pointer(pointer)}),
             None => response,

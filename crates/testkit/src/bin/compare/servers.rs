@@ -78,16 +78,21 @@ impl Server {
             Value::String(raw) => raw.clone(),
             json => json.to_string(),
         };
-        let mut request = http::Request::builder().method(method).uri(format!("https://127.0.0.1:{}{path}", self.port)).body(body.into())?;
-        for (name, value) in [("authorization", format!("Bearer {TOKEN}").as_str()), ("content-type", "application/json")].iter().chain(headers) {
+        let mut request =
+            http::Request::builder().method(method).uri(format!("https://127.0.0.1:{}{path}", self.port)).body(body.into())?;
+        for (name, value) in
+            [("authorization", format!("Bearer {TOKEN}").as_str()), ("content-type", "application/json")].iter().chain(headers)
+        {
             request.headers_mut().insert(name.parse::<http::HeaderName>()?, value.parse()?);
         }
         let (head, mut reader) = self.client.send(request)?.into_parts();
         let mut bytes = Vec::new();
         reader.read_to_end(&mut bytes)?;
         let raw = String::from_utf8_lossy(&bytes);
-        let header = |name: &str| -> Vec<_> { head.headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect() };
-        let mut response = json!({"code": head.status.as_u16(), "type": header("content-type").concat(), "warnings": header("warning"), "raw": raw});
+        let header =
+            |name: &str| -> Vec<_> { head.headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect() };
+        let mut response =
+            json!({"code": head.status.as_u16(), "type": header("content-type").concat(), "warnings": header("warning"), "raw": raw});
         response["body"] = serde_json::from_str(&raw).unwrap_or_else(|_| json!(raw));
         Ok(response)
     }
