@@ -133,10 +133,9 @@ impl<'a> Exchange<'a> {
         pool: Option<&Backends>,
         pods: impl Iterator<Item = SocketAddr>,
     ) -> Result<(Reply, SocketAddr), Failure> {
-        if let Some(target) = target {
-            self.head.uri = headers::parse_target(&target).ok_or(Failure::InvalidPath)?;
-        }
+        let rewritten = target.map(|target| headers::parse_target(&target).ok_or(Failure::InvalidPath)).transpose()?;
         let pool = targets.ways(pool.unwrap_or(&self.state.backends)).ok_or(Failure::Unverifiable)?;
+        let original = rewritten.map(|uri| std::mem::replace(&mut self.head.uri, uri));
         let request = UpstreamRequest {
             head: &self.head,
             body: self.body.clone(),
@@ -144,6 +143,9 @@ impl<'a> Exchange<'a> {
             upgrades: self.upgrade.is_some(),
         };
         let outcome = request.send(pool, pods, targets.protocol).await;
+        if let Some(original) = original {
+            self.head.uri = original;
+        }
         if self.body.is_too_large() {
             self.discard_body();
             return Err(Failure::BodyTooLarge);

@@ -67,11 +67,13 @@ pub struct References {
     tasks: Tasks,
     changed: Arc<Notify>,
     entries: Mutex<BTreeMap<Reference, Entry>>,
+    /// Keeps a stream of new references from delaying the table forever.
+    waiting_since: Option<Instant>,
 }
 
 impl References {
     pub fn new(client: &Client, tasks: &Tasks, changed: &Arc<Notify>) -> Self {
-        Self { client: client.clone(), tasks: tasks.clone(), changed: changed.clone(), entries: Mutex::default() }
+        Self { client: client.clone(), tasks: tasks.clone(), changed: changed.clone(), entries: Mutex::default(), waiting_since: None }
     }
 
     fn watch<K: client::meta::Object>(&self, api: &Api<K>, name: &str) -> Informer<K> {
@@ -83,13 +85,14 @@ impl References {
 
     /// Ends a round, and stops watching what it did not read. Returns false if it read something too early and must be repeated.
     pub fn finish_round(&mut self) -> bool {
-        let mut is_complete = true;
+        let (mut is_complete, since) = (true, self.waiting_since.unwrap_or_else(base::clock::monotonic));
         self.entries.get_mut().retain(|reference, entry| {
             // The global settings may restrict access, so nothing is served without them.
-            let is_awaited = entry.started.elapsed() < SYNC_TIMEOUT || *reference == Reference::system(crate::nginx::CONFIG_MAP);
+            let is_awaited = entry.started.min(since).elapsed() < SYNC_TIMEOUT || *reference == Reference::system(crate::nginx::CONFIG_MAP);
             is_complete &= !(std::mem::take(&mut entry.was_pending) && is_awaited);
             std::mem::take(&mut entry.is_used)
         });
+        self.waiting_since = (!is_complete).then_some(since);
         is_complete
     }
 

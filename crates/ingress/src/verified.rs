@@ -85,7 +85,7 @@ pub fn authorities(pem: &str) -> Result<Vec<Vec<u8>>, String> {
 pub fn client_config(trust: &Trust) -> Result<ClientConfig, String> {
     let authorities: Vec<Vec<u8>> = match &trust.authorities {
         Some(pem) => authorities(pem)?,
-        None => rustls_native_certs::load_native_certs().certs.iter().map(|der| der.to_vec()).collect(),
+        None => outbound::system_roots().to_vec(),
     };
     let bundle = authorities.iter().filter(|_| !trust.uris.is_empty()).map(|der| pki::certificate::to_pem(der)).collect();
     let authorities = pki::tls::server_verifier(&authorities).map_err(|error| error.to_string())?;

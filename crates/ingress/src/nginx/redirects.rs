@@ -39,13 +39,17 @@ impl Redirects {
         };
         reader.choice("preserve-trailing-slash", &[("true", ())]);
         let is_host = |host: &&str| api::names::dns_subdomain(host.strip_prefix("*.").unwrap_or(host)).is_empty();
-        let hosts = |text: &str| list(&text.to_lowercase().replace(' ', ",")).map(|host| is_host(&host).then(|| host.to_owned())).collect();
+        let hosts = |text: &str| {
+            list(&text.to_lowercase().replace(' ', ",")).map(|host| is_host(&host).then(|| host.to_owned())).collect::<Option<_>>()
+        };
         Self {
             to_https,
             fixed: fixed(reader, "temporal-redirect", "temporal-redirect-code", StatusCode::FOUND)
                 .or_else(|| fixed(reader, "permanent-redirect", "permanent-redirect-code", StatusCode::MOVED_PERMANENTLY)),
             app_root: reader.with("app-root", "a path below /", |path| (path.starts_with('/') && path != "/").then(|| path.to_owned())),
-            aliases: reader.with("server-alias", "host names", hosts).unwrap_or_default(),
+            aliases: reader
+                .with("server-alias", "at most 100 host names", |text| hosts(text).filter(|all: &Vec<String>| all.len() <= 100))
+                .unwrap_or_default(),
             // Without the rewrite, clients would reach backend paths that it hides.
             rewrite: reader.text("rewrite-target").and_then(|text| {
                 Some((text.to_owned(), text.parse().map_err(|error| reader.close("rewrite-target", Scope::Paths, error)).ok()?))

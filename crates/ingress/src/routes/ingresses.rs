@@ -1,6 +1,6 @@
 //! Adds Ingresses to the routing table, with the annotations that affect a whole host. Those never cross host ownership. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::networking::v1::{HTTPIngressPath, IngressBackend, IngressRule};
@@ -30,7 +30,7 @@ impl Routes {
                 self.fallback.get_or_insert(route);
             }
         }
-        let mut entries = Vec::new();
+        let (mut entries, mut aliased) = (Vec::new(), BTreeSet::new());
         for (host, rules) in &servers {
             self.add_host(host, rules, &mut entries);
             for (policy, _) in rules.iter().filter(|(policy, _)| policy.canary.is_none()) {
@@ -40,7 +40,9 @@ impl Routes {
                     let redirect = Redirect { host: Some(host.clone()), code: StatusCode::PERMANENT_REDIRECT, ..Redirect::default() };
                     entries.push(redirect_entry(policy, &other, PathMatch::Prefix("/".into()), redirect));
                 }
-                aliases.iter().for_each(|alias| self.add_alias(alias, host, policy, rules, &mut entries));
+                for alias in aliases.into_iter().filter(|alias| aliased.insert((alias.clone(), policy.namespace()))) {
+                    self.add_alias(&alias, host, policy, rules, &mut entries);
+                }
             }
         }
         entries

@@ -25,6 +25,7 @@ async fn rewrites_and_redirects() {
         world.route(rule, "web", &[annotation]).await;
         check(&world.get(url, &[]).await, expected);
     }
+    check(&world.raw(&head("HEAD", "a/", &[])).await, &["content-length: ", "!content-length: 0", "!HEAD"]);
     check(&world.get("e/public", &[]).await, &["200 OK"]);
     check(&world.get("a/x", &[]).await, &["GET /index.html "]);
 }
@@ -56,7 +57,7 @@ async fn responses_are_rewritten_and_errors_intercepted() {
     let location = [("proxy-redirect-from", "http://in/"), ("proxy-redirect-to", "https://$host/"), ("custom-headers", "default/headers")];
     world.route("a/", "app", &[&location[..], &[("proxy-cookie-path", "/ /app/"), ("proxy-cookie-domain", "in a")]].concat()).await;
     check(&world.get("a/", &[]).await, &["location: https://a/x", "a=b; Path=/app/x; Domain=a", "x-extra: 1"]);
-    world.route("b/", "app", &[("default-backend", "web"), ("custom-http-errors", "404")]).await;
+    world.route("b/", "app", &[("default-backend", "web"), ("custom-http-errors", "404"), ("rewrite-target", "/y")]).await;
     check(&world.get("b/x", &[]).await, &["GET / ", "x-code: 404", "x-original-uri: /x"]);
     world.route("c/", "missing", &[("default-backend", "web")]).await;
     check(&world.get("c/x", &[]).await, &["GET /x ", "x-code: 503"]);
