@@ -18,8 +18,10 @@ use tokio::time::Instant;
 use crate::corefile::{Forward, Order, To};
 use crate::wire::{self, Query, kind};
 
-/// One server's time to answer.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// One server's time to answer. Stub resolvers give up after 5 s.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// A query over UDP is repeated at this interval, in case it or its response was lost.
+const RETRANSMIT: Duration = Duration::from_millis(800);
 /// The next server is asked too when the ones before have been silent for this long.
 const HEDGE: Duration = Duration::from_millis(400);
 /// Source: kubeadm's Corefile, `max_concurrent 1000`.
@@ -179,7 +181,11 @@ async fn over_udp(query: &Query, server: SocketAddr, id: u16, message: &[u8]) ->
     socket.send(message).await?;
     let mut buffer = vec![0; 4096];
     loop {
-        let length = socket.recv(&mut buffer).await?;
+        let Ok(received) = tokio::time::timeout(RETRANSMIT, socket.recv(&mut buffer)).await else {
+            socket.send(message).await?;
+            continue;
+        };
+        let length = received?;
         if query.is_answered_by(&buffer[..length], id) {
             buffer.truncate(length);
             return Ok(buffer);
@@ -254,6 +260,18 @@ mod tests {
         let forwarder = Forwarder::new(to(servers), vec![]);
         let query = Query::new(1, "example.com", kind::A).unwrap();
         let (answer, (), ()) = tokio::join!(forwarder.ask(&query), bad, good);
+        assert_eq!(wire::rcode(&answer.unwrap().message), 3);
+    }
+
+    #[tokio::test]
+    async fn a_lost_query_is_retransmitted() {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let forwarder = Forwarder::new(to(vec![socket.local_addr().unwrap()]), vec![]);
+        tokio::spawn(async move {
+            socket.recv_from(&mut [0; 512]).await.unwrap();
+            one_answer(socket, wire::Rcode::NxDomain).await;
+        });
+        let answer = forwarder.ask(&Query::new(1, "example.com", kind::A).unwrap()).await;
         assert_eq!(wire::rcode(&answer.unwrap().message), 3);
     }
 }
