@@ -341,3 +341,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn empty_literals_take_their_type_from_the_context() {
+    for (source, expected) in [
+        ("true ? [] : [1]", "list(int)"),
+        ("true ? {'a': [1]} : {}", "map(string, list(int))"),
+        ("true ? optional.none() : optional.of(1)", "optional_type(int)"),
+        ("true ? [1] : [dyn(1)]", "list(dyn)"),
+        ("[[], [true]][1][0]", "bool"),
+        ("[[]] + [[1]] + []", "list(list(int))"),
+        ("[].map(x, x.a)", "list(dyn)"),
+    ] {
+        assert_eq!(Env::default().compile(source).unwrap().ty().to_string(), expected, "{source}");
+    }
+}

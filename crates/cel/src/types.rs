@@ -9,6 +9,8 @@ use std::sync::Arc;
 pub enum Type {
     /// Known when it is evaluated.
     Dyn,
+    /// The element type of `[]`, `{}` or `optional.none()`, until the context determines it.
+    Unbound,
     Null,
     Bool,
     Int,
@@ -132,15 +134,21 @@ impl Type {
         if let Self::Param(index) = self {
             let slot = usize::from(*index).min(2);
             return match params[slot].clone() {
+                Some(_) if matches!(other, Self::Unbound) => true,
                 None | Some(Self::Dyn) => {
                     params[slot] = Some(other.clone());
                     true
                 }
-                Some(known) => known.takes(other, params),
+                Some(known) => {
+                    if known.has_unbound() {
+                        params[slot] = Some(known.join(other));
+                    }
+                    known.takes(other, params)
+                }
             };
         }
         match (self, other) {
-            (Self::Dyn, _) | (_, Self::Dyn) => true,
+            (Self::Dyn | Self::Unbound, _) | (_, Self::Dyn | Self::Unbound) => true,
             (Self::List(a), Self::List(b)) => a.items.ty.takes(&b.items.ty, params),
             (Self::Map(a), Self::Map(b)) => a.key.ty.takes(&b.key.ty, params) && a.value.ty.takes(&b.value.ty, params),
             (Self::Optional(a), Self::Optional(b)) => a.takes(b, params),
@@ -151,6 +159,28 @@ impl Type {
             }
             (Self::Opaque(a), Self::Opaque(b)) => a == b,
             (a, b) => std::mem::discriminant(a) == std::mem::discriminant(b),
+        }
+    }
+
+    fn has_unbound(&self) -> bool {
+        match self {
+            Self::List(list) => list.items.ty.has_unbound(),
+            Self::Map(map) => map.value.ty.has_unbound(),
+            Self::Optional(inner) => inner.has_unbound(),
+            other => matches!(other, Self::Unbound),
+        }
+    }
+
+    /// The type of a value that has either type, with the larger of their sizes.
+    pub(crate) fn join(&self, other: &Self) -> Self {
+        let wider = |a: &Bounded, b: &Bounded| Bounded { ty: a.ty.join(&b.ty), max: a.max.max(b.max) };
+        match (self, other) {
+            (Self::Unbound | Self::Null, known) | (known, Self::Unbound | Self::Null) => known.clone(),
+            (Self::List(a), Self::List(b)) => Self::list(wider(&a.items, &b.items)),
+            (Self::Map(a), Self::Map(b)) => Self::Map(Arc::new(MapType { key: wider(&a.key, &b.key), value: wider(&a.value, &b.value) })),
+            (Self::Optional(a), Self::Optional(b)) => Self::optional(a.join(b)),
+            _ if self.to_string() == other.to_string() => self.clone(),
+            _ => Self::Dyn,
         }
     }
 
@@ -225,7 +255,7 @@ fn opaque(name: &str) -> &'static str {
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Dyn => f.write_str("dyn"),
+            Self::Dyn | Self::Unbound => f.write_str("dyn"),
             Self::Null => f.write_str("null"),
             Self::Bool => f.write_str("bool"),
             Self::Int => f.write_str("int"),

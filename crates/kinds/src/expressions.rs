@@ -82,7 +82,10 @@ fn namespace() -> Type {
         ("finalizers", Type::list(Type::String)),
     ];
     let spec = Type::object("kubernetes.NamespaceSpec", fields([("finalizers", Type::list(Type::String))]));
-    let status = Type::object("kubernetes.NamespaceStatus", fields([("phase", Type::String)]));
+    let condition = ["type", "status", "reason", "message"].map(|name| (name, Type::String));
+    let condition =
+        Type::object("kubernetes.NamespaceCondition", fields(condition.into_iter().chain([("lastTransitionTime", Type::Timestamp)])));
+    let status = Type::object("kubernetes.NamespaceStatus", fields([("phase", Type::String), ("conditions", Type::list(condition))]));
     let metadata = Type::object("kubernetes.NamespaceMetadata", fields(metadata));
     Type::object("kubernetes.Namespace", fields([("metadata", metadata), ("status", status), ("spec", spec)]))
 }
@@ -173,8 +176,10 @@ pub fn compile(env: &Env, source: &str, wanted: &[Type]) -> Result<Program, Stri
         return Ok(program);
     }
     Err(match wanted {
-        [only] => format!("must evaluate to {only}"),
-        several => format!("must evaluate to one of [{}]", several.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")),
+        [only] => format!("must evaluate to {only} but got {found}"),
+        several => {
+            format!("must evaluate to one of [{}] but got {found}", several.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
+        }
     })
 }
 

@@ -13,7 +13,7 @@ use crate::functions::{self, Overload, regexes};
 use crate::parser::dotted;
 use crate::program::Node;
 use crate::trail::{Step, Trail};
-use crate::types::{Bounded, OPAQUE, Type};
+use crate::types::{Bounded, MapType, OPAQUE, Type};
 use crate::value::{Text, Value};
 
 /// A checked part.
@@ -37,9 +37,12 @@ pub struct Checker<'e> {
 
 /// Constants are computed before the run if that takes no longer than this.
 const FOLDING_LIMIT: u64 = 1000;
+const NO_ELEMENT: Bounded = Bounded { ty: Type::Unbound, max: 0 };
 
 impl Typed {
     fn new(node: Node, ty: Type, size: Size, cost: u64) -> Self {
+        // An element of an empty literal may be used as anything.
+        let ty = if matches!(ty, Type::Unbound) { Type::Dyn } else { ty };
         Self { node, ty, size, cost, trail: Trail::Start }
     }
 
@@ -167,7 +170,7 @@ impl Checker<'_> {
 
     fn field(&mut self, at: usize, ty: &Type, field: &str) -> Option<Bounded> {
         match ty {
-            Type::Dyn => Some(Bounded::unlimited(Type::Dyn)),
+            Type::Dyn | Type::Unbound => Some(Bounded::unlimited(Type::Dyn)),
             Type::Map(map) => Some(map.value.clone()),
             Type::Object(object) => {
                 let found = object.field(field).map(|field| field.value.clone());
@@ -238,7 +241,7 @@ impl Checker<'_> {
             return self.mismatch(at, "_?_:_", &[&test.ty, &yes.ty, &no.ty], false);
         }
         Typed {
-            ty: joined(&yes.ty, &no.ty),
+            ty: yes.ty.join(&no.ty),
             size: yes.size.or(no.size),
             cost: test.cost.saturating_add(yes.cost.max(no.cost)),
             node: Node::If(Box::new([test.node, yes.node, no.node])),
@@ -254,7 +257,7 @@ impl Checker<'_> {
         };
         let mut params = [None, None, None];
         let found = match &inner {
-            Type::Dyn => Some(Bounded::unlimited(Type::Dyn)),
+            Type::Dyn | Type::Unbound => Some(Bounded::unlimited(Type::Dyn)),
             Type::List(list) if matches!(index.ty, Type::Int | Type::Dyn) => Some(list.items.clone()),
             Type::Map(map) if map.key.ty.takes(&index.ty, &mut params) => Some(map.value.clone()),
             _ => None,
@@ -279,10 +282,10 @@ impl Checker<'_> {
         let mut choices: Vec<&'static Overload> = Vec::new();
         let mut result: Option<Type> = None;
         for overload in all.iter().filter(|overload| overload.is_method == is_method && overload.args.len() == args.len()) {
-            let mut params = [None, None, None];
+            let mut params = [args.is_empty().then_some(Type::Unbound), None, None];
             if overload.args.iter().zip(&args).all(|(wanted, arg)| wanted.takes(&arg.ty, &mut params)) {
                 let own = overload.result.filled(&params);
-                result = Some(result.map_or(own.clone(), |known| joined(&known, &own)));
+                result = Some(result.map_or(own.clone(), |known| known.join(&own)));
                 choices.push(overload);
             }
         }
@@ -354,7 +357,7 @@ impl Checker<'_> {
             nodes.push((typed.node, item.optional));
         }
         let size = Size::exactly(items.len() as u64);
-        Typed::new(constant_list(nodes), Type::list(element.unwrap_or(Bounded::unlimited(Type::Dyn))), size, cost)
+        Typed::new(constant_list(nodes), Type::list(element.unwrap_or(NO_ELEMENT)), size, cost)
     }
 
     /// The type of what an optional item adds.
@@ -373,7 +376,7 @@ impl Checker<'_> {
     /// Literals hold one type.
     fn alike(&mut self, at: usize, known: Type, next: Type) -> Type {
         if known.takes(&next, &mut [None, None, None]) {
-            return joined(&known, &next);
+            return known.join(&next);
         }
         if self.mixed {
             return Type::Dyn;
@@ -403,7 +406,8 @@ impl Checker<'_> {
             cost = cost.saturating_add(key.cost).saturating_add(value.cost);
             nodes.push((key.node, value.node, entry.optional));
         }
-        let ty = Type::map(key_type.unwrap_or(Type::Dyn), value_type.unwrap_or(Bounded::unlimited(Type::Dyn)));
+        let ty =
+            Type::Map(Arc::new(MapType { key: key_type.map_or(NO_ELEMENT, Bounded::unlimited), value: value_type.unwrap_or(NO_ELEMENT) }));
         Typed::new(constant_map(nodes), ty, Size::exactly(entries.len() as u64), cost)
     }
 
@@ -437,19 +441,6 @@ fn literal_type(value: &Value<'_>) -> Type {
         Value::Double(_) => Type::Double,
         Value::String(_) => Type::String,
         Value::Bytes(_) => Type::Bytes,
-        _ => Type::Dyn,
-    }
-}
-
-/// The type of what may be either.
-fn joined(a: &Type, b: &Type) -> Type {
-    match (a, b) {
-        (Type::Null, other) | (other, Type::Null) => other.clone(),
-        // Sizes are those of the larger one.
-        (Type::List(x), Type::List(y)) if a.to_string() == b.to_string() => {
-            Type::list(Bounded { ty: x.items.ty.clone(), max: x.items.max.max(y.items.max) })
-        }
-        _ if a.to_string() == b.to_string() => a.clone(),
         _ => Type::Dyn,
     }
 }
