@@ -12,6 +12,8 @@ impl Serialize for View<'_> {
             Self::None => to.serialize_unit(),
             Self::Bool(value) => to.serialize_bool(value),
             Self::Int(value) => to.serialize_i64(value),
+            // Go prints 1, not 1.0.
+            Self::Float(value) if value.fract() == 0.0 && value.abs() < i64::MAX as f64 => to.serialize_i64(value as i64),
             Self::Float(value) => to.serialize_f64(value),
             Self::Text(value) => to.serialize_str(value),
             Self::Time(value) if has_four_digits(value.0) => to.serialize_str(&time(value.0, false)),

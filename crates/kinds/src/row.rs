@@ -153,6 +153,8 @@ pub trait Row: Send + Sync {
     fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String>;
     /// From the JSON of the row that `info().stored_as` names; the identity where there is none.
     fn from_stored(&self, stored: Value) -> Value;
+    /// Prunes and defaults a custom object by the schema of the version that it is stored in, which precedes any conversion.
+    fn default_stored(&self, _stored: &mut Value) {}
     /// To the JSON of the row that `info().stored_as` names.
     fn to_stored(&self, own: Value) -> Value;
     fn columns(&self) -> &'static [Column];

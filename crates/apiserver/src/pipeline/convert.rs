@@ -64,7 +64,8 @@ pub async fn ready(callouts: &Callouts, resource: &Resource, mut entries: Vec<Ar
     let others: Vec<usize> = (0..entries.len()).filter(|index| !has_version(&entries[*index].value(), &resource.api_version)).collect();
     let objects = others.iter().map(|index| &entries[*index]);
     let objects = objects.map(|entry| serde_json::from_slice(&entry.json()).map_err(|cause| undecodable::error(resource, entry, cause)));
-    let objects: Vec<Value> = objects.collect::<Result<_, _>>()?;
+    let mut objects: Vec<Value> = objects.collect::<Result<_, _>>()?;
+    objects.iter_mut().for_each(|object| resource.row.default_stored(object));
     let converted = converter.convert(callouts, &resource.api_version, objects).await?;
     let names = resource.row.selectable_names().into();
     for (index, mut object) in others.into_iter().zip(converted) {
@@ -89,7 +90,12 @@ pub async fn ready_one(callouts: &Callouts, resource: &Resource, entry: Entry) -
 }
 
 /// An object of one version of a resource in another one.
-pub async fn between(callouts: &Callouts, from: &Resource, to: &Resource, value: Value) -> Result<Value, StatusError> {
+pub async fn between(callouts: &Callouts, from: &Resource, to: &Resource, mut value: Value) -> Result<Value, StatusError> {
+    // Not through the storage version, which may lack fields that both of these have.
+    if to.converter.is_none() && matches!(to.row, kinds::RowRef::Defined(_)) {
+        value["apiVersion"] = to.api_version.as_str().into();
+        return Ok(from_stored(to, value));
+    }
     let Some(converter) = &to.converter else { return Ok(from_stored(to, to_stored(callouts, from, value).await?)) };
     let converted = converter.convert(callouts, &to.api_version, vec![value]).await?;
     Ok(from_stored(to, converted.into_iter().next().unwrap_or_default()))

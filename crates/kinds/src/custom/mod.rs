@@ -6,6 +6,7 @@ mod formats;
 pub mod fuzz;
 mod path;
 pub mod rules;
+mod schemas;
 pub mod structure;
 pub mod validate;
 pub mod versions;
@@ -23,7 +24,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use serde_json::{Map, Value, json};
 
 use self::path::JsonPath;
-use self::rules::Rules;
+use self::schemas::{Compiled, VersionSchema};
 use crate::interned;
 use crate::kind::{ALL_VERBS, Column, KindInfo, NAME_COLUMN, Scope, Subresource};
 use crate::printing::{ago, column};
@@ -81,12 +82,9 @@ impl Object for CustomObject {
 pub struct CustomRow {
     info: &'static KindInfo,
     api_version: &'static str,
-    /// As the definition has it, with what every object has: apiVersion, kind, metadata.
-    schema: Value,
-    /// What the definition says of metadata: limits of `name` and `generateName`.
-    names: Value,
-    /// Whether the definition has any.
-    has_schema: bool,
+    schemas: Arc<[VersionSchema]>,
+    /// This version's index in `schemas`.
+    index: usize,
     columns: &'static [Column],
     /// Of each column but the name's.
     cells: Vec<Option<JsonPath>>,
@@ -94,8 +92,6 @@ pub struct CustomRow {
     scale: ScalePaths<'static>,
     has_scale: bool,
     has_status: bool,
-    /// Compiled from the schema.
-    rules: Option<Rules>,
 }
 
 /// The rows of a definition under its accepted names, each with whether it is served.
@@ -103,16 +99,21 @@ pub fn rows_of(definition: &CustomResourceDefinition) -> Vec<(Arc<CustomRow>, bo
     let accepted = definition.status.as_ref().and_then(|status| status.accepted_names.as_ref());
     let names = accepted.filter(|names| !names.plural.is_empty()).unwrap_or(&definition.spec.names);
     let versions = definition.spec.versions.iter();
-    versions.map(|version| (Arc::new(CustomRow::new(definition, names, version)), version.served)).collect()
+    let schemas: Arc<[VersionSchema]> = versions.clone().map(|version| VersionSchema::new(&definition.spec, version)).collect();
+    versions
+        .enumerate()
+        .map(|(index, version)| (Arc::new(CustomRow::new(definition, names, schemas.clone(), index)), version.served))
+        .collect()
 }
 
 impl CustomRow {
     fn new(
         definition: &CustomResourceDefinition,
         names: &CustomResourceDefinitionNames,
-        version: &CustomResourceDefinitionVersion,
+        schemas: Arc<[VersionSchema]>,
+        index: usize,
     ) -> Self {
-        let spec = &definition.spec;
+        let (spec, version) = (&definition.spec, &definition.spec.versions[index]);
         let (group, plural) = (interned::text(&spec.group), interned::text(&names.plural));
         let stored = spec.versions.iter().find(|version| version.storage).map_or("", |version| &version.name);
         let subresources = version.subresources.as_ref();
@@ -147,19 +148,10 @@ impl CustomRow {
         // The owner of the bytes knows the fields of all versions: by what it says they are selected.
         let selects = spec.versions.iter().filter(|other| version.storage || other.name == version.name);
         let selectable: BTreeSet<&str> = selects.flat_map(|v| v.selectable_fields.iter().flatten()).map(|f| f.json_path.as_str()).collect();
-        let mut given = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()).map(Codec::encode_value);
-        given.iter_mut().for_each(structure::make_whole);
-        let (has_schema, rules) = (given.is_some(), given.as_ref().and_then(Rules::new));
-        let (mut schema, limits) = complete(given.unwrap_or_else(|| json!({})));
-        if spec.preserve_unknown_fields == Some(true) {
-            structure::disable_pruning(&mut schema);
-        }
         Self {
             api_version: interned::text(&info.api_version()),
-            rules,
-            schema,
-            names: limits,
-            has_schema,
+            schemas,
+            index,
             columns,
             cells,
             selectable: selectable
@@ -177,11 +169,20 @@ impl CustomRow {
         }
     }
 
+    fn own(&self) -> &Compiled {
+        self.schemas[self.index].compiled()
+    }
+
+    /// The schema of the version that `object` is in.
+    fn schema_of(&self, object: &Value) -> Option<&Value> {
+        self.schemas.iter().find(|schema| object["apiVersion"] == schema.api_version).map(|schema| &schema.compiled().structural)
+    }
+
     /// What the scale and the schema's own rules say. These need an object that has the shape they were written for.
     fn judge(&self, object: &dyn Object, old: Option<&dyn Object>, errors: &mut FieldErrors) {
         use api::field::FieldErrorKind::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
         self.replicas(object, old, errors);
-        let Some(rules) = &self.rules else { return };
+        let Some(rules) = &self.own().rules else { return };
         if errors.0.iter().any(|error| matches!(error.kind, NotSupported | Required | TooLong | TooMany | TypeInvalid)) {
             let detail =
                 "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
@@ -220,7 +221,7 @@ impl CustomRow {
     /// What the schema is about. Metadata has rules of its own, but is there for whoever demands it.
     fn content(&self, object: &dyn Object) -> Value {
         let mut content = Value::Object(custom(object).fields.clone());
-        for name in self.schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        for name in self.own().structural["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             if matches!(name, "apiVersion" | "kind" | "metadata") {
                 content[name] = "".into();
             }
@@ -229,7 +230,7 @@ impl CustomRow {
     }
 
     fn object(&self, mut value: Value) -> Result<CustomObject, DecodeError> {
-        structure::prune(&mut value, &self.schema);
+        structure::prune(&mut value, &self.own().structural);
         structure::make_whole(&mut value);
         let Value::Object(mut fields) = value else { return Err(DecodeError("the object is not a JSON object".into())) };
         fields.remove("apiVersion");
@@ -244,22 +245,6 @@ impl CustomRow {
 
 fn pointer(path: &str) -> &'static str {
     interned::text(&JsonPath::parse(path).and_then(|path| path.pointer()).unwrap_or_default())
-}
-
-/// The schema with what every object has, and what the definition says of metadata, which is that of all kinds.
-fn complete(mut schema: Value) -> (Value, Value) {
-    schema["type"] = "object".into();
-    schema["x-kubernetes-embedded-resource"] = true.into();
-    if !schema["properties"].is_object() {
-        schema["properties"] = json!({});
-    }
-    let mut metadata = None;
-    if let Some(properties) = schema["properties"].as_object_mut() {
-        metadata = properties.remove("metadata");
-        properties.insert("apiVersion".into(), json!({"type": "string"}));
-        properties.insert("kind".into(), json!({"type": "string"}));
-    }
-    (schema, metadata.unwrap_or_default())
 }
 
 /// Name, then the definition's own or the age (apiextensions-apiserver/pkg/registry/customresource/tableconvertor).
@@ -322,7 +307,7 @@ impl Row for CustomRow {
     }
 
     fn schema(&self) -> Option<Schema<'_>> {
-        Some(Schema::Structural(&self.schema))
+        Some(Schema::Structural(&self.own().structural))
     }
 
     fn scale(&self) -> ScalePaths<'_> {
@@ -331,7 +316,7 @@ impl Row for CustomRow {
 
     /// The definition's own words: `openapi` adds what all objects have.
     fn openapi(&self) -> Option<Value> {
-        Some(if self.has_schema { self.schema.clone() } else { json!({"type": "object"}) })
+        Some(self.schemas[self.index].published())
     }
 
     fn decode(&self, json: &[u8]) -> Result<Box<dyn Object>, DecodeError> {
@@ -345,7 +330,7 @@ impl Row for CustomRow {
     fn default_fields(&self, object: &mut dyn Object) {
         let object = custom_mut(object);
         let mut fields = Value::Object(std::mem::take(&mut object.fields));
-        structure::default(&mut fields, &self.schema);
+        structure::default(&mut fields, &self.own().structural);
         if let Value::Object(fields) = fields {
             object.fields = fields;
         }
@@ -376,14 +361,16 @@ impl Row for CustomRow {
 
     fn validate(&self, object: &dyn Object, errors: &mut FieldErrors) {
         let names = json!({"name": object.meta().name, "generateName": object.meta().generate_name});
-        for (field, schema) in self.names["properties"].as_object().into_iter().flatten().filter(|(field, _)| !names[field].is_null()) {
+        for (field, schema) in
+            self.own().metadata["properties"].as_object().into_iter().flatten().filter(|(field, _)| !names[field].is_null())
+        {
             validate::validate(&api::Path::new("metadata").child(field), &names[field], schema, errors);
         }
-        validate::validate(&api::Path::default(), &self.content(object), &self.schema, errors);
+        validate::validate(&api::Path::default(), &self.content(object), &self.own().structural, errors);
     }
 
     fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        validate::changed(&api::Path::default(), &self.content(object), Some(&self.content(old)), &self.schema, errors);
+        validate::changed(&api::Path::default(), &self.content(object), Some(&self.content(old)), &self.own().structural, errors);
     }
 
     fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
@@ -395,7 +382,7 @@ impl Row for CustomRow {
     }
 
     fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        if let (Some(status), Some(schema)) = (custom(object).fields.get("status"), self.schema["properties"].get("status")) {
+        if let (Some(status), Some(schema)) = (custom(object).fields.get("status"), self.own().structural["properties"].get("status")) {
             validate::changed(&api::Path::new("status"), status, custom(old).fields.get("status"), schema, errors);
         }
         self.judge(object, Some(old), errors);
@@ -445,15 +432,27 @@ impl Row for CustomRow {
 
     /// All stored versions have the same fields, or a webhook has made those of this one already.
     fn from_stored(&self, mut stored: Value) -> Value {
-        stored["apiVersion"] = self.api_version.into();
-        structure::prune(&mut stored, &self.schema);
-        structure::default(&mut stored, &self.schema);
+        self.default_stored(&mut stored);
+        if stored["apiVersion"] != self.api_version {
+            stored["apiVersion"] = self.api_version.into();
+            structure::prune(&mut stored, &self.own().structural);
+        }
         stored
+    }
+
+    fn default_stored(&self, stored: &mut Value) {
+        if let Some(schema) = self.schema_of(stored) {
+            structure::prune(stored, schema);
+            structure::default(stored, schema);
+        }
     }
 
     fn to_stored(&self, mut own: Value) -> Value {
         if let Some((group, version, _)) = self.info.stored_as {
             own["apiVersion"] = format!("{group}/{version}").into();
+        }
+        if let Some(schema) = self.schema_of(&own).filter(|_| own["apiVersion"] != self.api_version) {
+            structure::prune(&mut own, schema);
         }
         own
     }

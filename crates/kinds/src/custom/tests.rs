@@ -70,6 +70,7 @@ fn schemas_are_in_openapi() {
     let document: Value = serde_json::from_slice(&crate::openapi::v3(&[row], "stable.example.com", "v1").unwrap()).unwrap();
     let schema = &document["components"]["schemas"]["com.example.stable.v1.CronTab"];
     assert_eq!(schema["properties"]["spec"]["properties"]["cronSpec"]["type"], "string");
+    assert!(schema["properties"]["metadata"]["description"].as_str().unwrap().starts_with("Standard object's metadata."));
     assert_eq!(schema["x-kubernetes-group-version-kind"][0]["kind"], "CronTab");
     let patch = &document["paths"]["/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}"]["patch"]["requestBody"]["content"];
     assert!(patch["application/merge-patch+json"].is_object() && patch["application/strategic-merge-patch+json"].is_null(), "{patch}");
@@ -146,4 +147,27 @@ fn whole_numbers_lose_their_point_and_new_finalizers_should_have_a_path() {
                     conflicts with other finalizer writers";
     assert_eq!(row.warnings(&*object, None), [expected]);
     assert!(row.warnings(&*object, Some(&*object)).is_empty());
+}
+
+#[test]
+fn a_set_is_ratcheted_as_a_whole_and_a_map_list_in_any_order() {
+    let set = json!({"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string", "maxLength": 2}});
+    let item = json!({"type": "object", "properties": {"k": {"type": "integer"}}});
+    let keyed =
+        json!({"type": "array", "maxItems": 1, "items": item, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"]});
+    let refused = refusals(json!({"set": set, "keyed": keyed}));
+    let old = Some(json!({"set": ["long"], "keyed": [{"k": 1}, {"k": 2}]}));
+    assert!(refused("", old.clone(), json!({"set": ["long"], "keyed": [{"k": 2}, {"k": 1}]})).is_empty());
+    assert_eq!(refused("", old, json!({"set": ["long", "a"], "keyed": [{"k": 1}, {"k": 3}]})), ["keyed", "set[0]"]);
+}
+
+#[test]
+fn the_storage_version_prunes_and_defaults() {
+    let rows = rows_of(&definition());
+    let (v1, beta) = (&rows[0].0, &rows[1].0);
+    let written = json!({"apiVersion": "stable.example.com/v1beta1", "spec": {"size": 3}});
+    let stored = beta.to_stored(written.clone());
+    assert_eq!(stored["spec"], json!({}));
+    assert_eq!(beta.from_stored(stored)["spec"], json!({"replicas": 1}));
+    assert_eq!(v1.from_stored(written)["spec"], json!({}), "a read does not apply the requested version's defaults");
 }

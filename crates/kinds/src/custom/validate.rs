@@ -20,7 +20,7 @@ pub fn validate(path: &Path, value: &Value, schema: &Value, errors: &mut FieldEr
 
 /// The same for a value that takes the place of `old`. What stays as it was may stay wrong: the schema may have come later (KEP-4008).
 pub fn changed(path: &Path, value: &Value, old: Option<&Value>, schema: &Value, errors: &mut FieldErrors) {
-    if old == Some(value) || value.is_null() && flag(schema, "nullable") {
+    if old.is_some_and(|old| is_unchanged(value, old, schema)) || value.is_null() && flag(schema, "nullable") {
         return;
     }
     if !fits_type(value, schema) {
@@ -44,6 +44,26 @@ pub fn changed(path: &Path, value: &Value, old: Option<&Value>, schema: &Value, 
         _ => {}
     }
     combinations(path, value, schema, errors);
+}
+
+fn is_map_list(schema: &Value) -> bool {
+    schema["x-kubernetes-list-type"] == "map"
+}
+
+/// Equality, except that the order of a map list does not count.
+fn is_unchanged(new: &Value, old: &Value, schema: &Value) -> bool {
+    match (new, old) {
+        _ if new == old => true,
+        (Value::Object(new), Value::Object(old)) if new.len() == old.len() => new.iter().all(|(name, value)| {
+            let inner = schema["properties"].get(name).unwrap_or(&schema["additionalProperties"]);
+            old.get(name).is_some_and(|old| is_unchanged(value, old, inner))
+        }),
+        (Value::Array(new), Value::Array(old)) if new.len() == old.len() && is_map_list(schema) => {
+            let mut old: HashMap<_, _> = old.iter().map(|item| (key_of(item, schema), item)).collect();
+            new.iter().all(|item| old.remove(&key_of(item, schema)).is_some_and(|old| is_unchanged(item, old, &schema["items"])))
+        }
+        _ => false,
+    }
 }
 
 fn text(value: &Value) -> String {
@@ -166,7 +186,8 @@ fn lists(path: &Path, items: &[Value], had: &[Value], schema: &Value, errors: &m
         let (path, mut old) = (path.index(index), None);
         if let Some(key) = key_of(item, schema) {
             let text = key.to_string();
-            old = before.get(&text).copied();
+            // Upstream correlates the items of a map list only: any change to a set validates all its items.
+            old = before.get(&text).copied().filter(|_| is_map_list(schema));
             if !seen.insert(text) && !had_duplicates {
                 twice.duplicate(&path, &key);
             }

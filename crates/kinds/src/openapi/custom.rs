@@ -48,13 +48,21 @@ fn below(fields: &mut Map<String, Value>, mut visit: impl FnMut(&mut Value)) {
 
 fn simplify(schema: &mut Value) {
     let (is_nullable, preserves) = (flag(schema, "nullable"), flag(schema, "x-kubernetes-preserve-unknown-fields"));
+    // Clients of v2 treat null as missing, and reject an array without items.
+    let is_untyped = is_nullable || preserves && (schema["type"] == "object" || schema["type"] == "array");
+    let may_be_null = |name: &str| flag(&schema["properties"][name], "nullable") || flag(&schema["additionalProperties"], "nullable");
+    let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let required: Vec<Value> = required.filter(|name| !may_be_null(name)).map(Value::from).collect();
     let Value::Object(fields) = schema else { return };
     fields.retain(|name, _| match name.as_str() {
-        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" => false,
-        "type" => !is_nullable,
+        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "required" | "default" => false,
+        "type" => !is_untyped,
         "items" | "properties" => !is_nullable && !preserves,
         _ => true,
     });
+    if !required.is_empty() {
+        fields.insert("required".into(), required.into());
+    }
     below(fields, simplify);
 }
 
@@ -122,7 +130,7 @@ mod tests {
         });
         let v2 = json!({"type": "object", "properties": {
             "apiVersion": "a", "kind": "k", "metadata": "m", "pod": pod,
-            "any": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
+            "any": {"x-kubernetes-preserve-unknown-fields": true},
             "maybe": {"description": "d"},
             "port": {"x-kubernetes-int-or-string": true},
         }});

@@ -101,7 +101,8 @@ fn place_references(value: &mut Value, dialect: Dialect) {
 /// What all objects have, in the words of a type that every document has.
 fn object_properties(schemas: &Map<String, Value>, dialect: Dialect) -> custom::ObjectProperties {
     let property = |name: &str| schemas.get(&format!("{META}.Status")).map_or(Value::Null, |status| status["properties"][name].clone());
-    let metadata = json!({"$ref": format!("#{}/{META}.ObjectMeta", dialect.definitions_path())});
+    let description = "Standard object's metadata. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
+    let metadata = json!({"description": description, "$ref": format!("#{}/{META}.ObjectMeta", dialect.definitions_path())});
     [("apiVersion", property("apiVersion")), ("kind", property("kind")), ("metadata", metadata)]
 }
 
@@ -257,7 +258,8 @@ fn wrap_references(value: &mut Value) {
     match value {
         Value::Object(map) => {
             if map.len() > 1
-                && let Some(reference @ Value::String(_)) = map.remove("$ref")
+                && map.get("$ref").is_some_and(Value::is_string)
+                && let Some(reference) = map.remove("$ref")
             {
                 map.insert("allOf".into(), json!([{"$ref": reference}]));
             }
