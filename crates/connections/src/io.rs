@@ -59,12 +59,19 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
 /// A response body that keeps its request active while it streams.
 pub struct TrackedBody<B> {
     body: B,
+    is_omitted: bool,
     _active: Active,
 }
 
 impl<B> TrackedBody<B> {
     pub fn new(body: B, active: Active) -> Self {
-        Self { body, _active: active }
+        Self { body, is_omitted: false, _active: active }
+    }
+
+    /// Keeps the length but sends no data, for a HEAD request. hyper does this itself only in HTTP/1.
+    #[must_use]
+    pub fn omit_if(self, is_omitted: bool) -> Self {
+        Self { is_omitted, ..self }
     }
 }
 
@@ -73,7 +80,7 @@ impl<B: Body + Unpin> Body for TrackedBody<B> {
     type Error = B::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+        if self.is_omitted { Poll::Ready(None) } else { Pin::new(&mut self.body).poll_frame(context) }
     }
 
     fn is_end_stream(&self) -> bool {

@@ -66,7 +66,11 @@ pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     };
     let status = Status { status: Some("Success".into()), details: Some(details), ..Status::default() };
     let view = View { shape: Shape::Object, ..call.view };
-    Ok(respond(200, HeaderValue::from_static(view.media.content_type()), super::encode::media(status.encode().into(), view)?))
+    Ok(respond(
+        200,
+        HeaderValue::from_static(view.media.content_type()),
+        super::encode::media(crate::transport::status::encode(&status), view)?,
+    ))
 }
 
 pub async fn delete_collection(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {

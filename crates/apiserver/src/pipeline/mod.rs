@@ -117,11 +117,14 @@ pub async fn handle(core: Arc<Core>, request: Request<RequestBody>) -> Response<
     let mut seen = Seen::default();
     let record = Arc::new(Record::default());
     let served = AssertUnwindSafe(serve(&core, request, &mut seen, &record)).catch_unwind().await;
-    let response = match served {
+    let mut response = match served {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => response::status(&error),
         Err(panic) => audited::panicked(&record, panic).await,
     };
+    if seen.is_pretty {
+        response::indent_error(&mut response);
+    }
     let mut response = audited::answered(&core, &record, response, seen.held.take()).await;
     let place = std::mem::take(&mut seen.place);
     place.tell(&mut response);
@@ -154,6 +157,7 @@ async fn serve(
     let (mut parts, body) = request.into_parts();
     cluster_id::check(&core.objects, &parts.headers)?;
     let asked = Asked::of(&parts);
+    seen.is_pretty = crate::transport::negotiate::is_pretty(&parts.headers, &asked.query);
     let user = audited::identify(core, &mut parts, &asked, record).await?;
     seen.held = Held::of(&parts.extensions);
     seen.is_trusted = core.traces.is_some() && (user.is_in("system:masters") || user.is_in("system:monitoring"));
@@ -365,6 +369,7 @@ async fn non_resource(core: Arc<Core>, user: &UserInfo, request: Request<Request
 #[derive(Default)]
 struct Seen {
     labels: Option<Labels>,
+    is_pretty: bool,
     is_dry_run: bool,
     is_long: bool,
     /// The server gave the request up, or did not begin it.

@@ -115,10 +115,9 @@ pub async fn update(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     let may_create = call.info().create_on_update && call.subresource().is_empty();
     // The store is only asked whether it is there when the cache does not know it, or was wrong.
     if !may_create || get::guessed(call, &name)?.is_some() || get::stored(call, &name).await?.is_some() {
-        let updated = match check_unconditional(call, wanted.as_ref()) {
-            Ok(()) => update_with(call, &mut |_, _| Ok(wanted.clone_object()), Ownership::Update(call.field_manager())).await,
-            Err(error) => Err(error),
-        };
+        // Checked once the object is found: a missing one is a 404, with or without a resourceVersion.
+        let mut make = |call: &mut Call, _: &Current| check_unconditional(call, wanted.as_ref()).map(|()| wanted.clone_object());
+        let updated = update_with(call, &mut make, Ownership::Update(call.field_manager())).await;
         if !may_create || updated.is_ok() || get::stored(call, &name).await?.is_some() {
             return get::reply(call, 200, updated?.entry()).await;
         }
@@ -148,7 +147,7 @@ fn check_unconditional(call: &Call, wanted: &dyn Object) -> Result<(), StatusErr
     }
     let mut errors = FieldErrors::default();
     errors.invalid(&Path::new("metadata").child("resourceVersion"), 0, "must be specified for an update");
-    write::invalid(call, call.name(), &errors)
+    Err(StatusError::invalid(call.info().group, call.info().resource, call.name(), &errors))
 }
 
 /// Makes the wanted object from the stored one.

@@ -10,6 +10,7 @@ mod own_certificate;
 pub mod pretty;
 pub mod query;
 pub mod response;
+pub mod status;
 pub mod tls;
 mod unread;
 pub mod websocket;

@@ -132,7 +132,7 @@ fn supported(clause: &str, query: &Query) -> Option<(Media, Shape, &'static str)
 }
 
 /// Upstream: isPrettyPrint in apiserver/pkg/endpoints/handlers/negotiation.
-fn is_pretty(headers: &HeaderMap, query: &Query) -> bool {
+pub fn is_pretty(headers: &HeaderMap, query: &Query) -> bool {
     if query.has("pretty") {
         return query.flag("pretty");
     }

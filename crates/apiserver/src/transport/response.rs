@@ -2,7 +2,6 @@
 
 use api::{Reason, StatusError};
 use bytes::Bytes;
-use codec::Codec;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
@@ -46,13 +45,24 @@ pub fn no_such_resource() -> StatusError {
     StatusError::new(Reason::NotFound, "the server could not find the requested resource")
 }
 
-/// The bytes of a Status.
+/// A Status to embed in a watch event.
 pub fn status_json(error: &StatusError) -> Bytes {
-    error.0.encode().into()
+    let line = super::status::encode(&error.0);
+    line.slice_ref(line.trim_ascii_end())
+}
+
+/// Indents an error of our own. Other responses are indented when they are encoded.
+pub fn indent_error(response: &mut Response<Body>) {
+    if response.status().as_u16() >= 400
+        && let Body::Full(Some(bytes)) = response.body_mut()
+        && bytes.starts_with(br#"{"kind":"Status","#)
+    {
+        *bytes = super::pretty::pretty(bytes).into();
+    }
 }
 
 pub fn status(error: &StatusError) -> Response<Body> {
-    let mut response = json(error.code(), status_json(error));
+    let mut response = json(error.code(), super::status::encode(&error.0));
     let after = error.0.details.as_ref().and_then(|d| d.retry_after_seconds).filter(|s| *s > 0);
     if let Some(seconds) = after {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));

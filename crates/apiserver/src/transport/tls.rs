@@ -109,6 +109,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
         request.extensions_mut().insert(PeerAddress(peer));
         request.extensions_mut().insert(slot.clone());
         let (core, active) = (served.clone(), slot.activate());
+        let is_head = request.method() == http::Method::HEAD;
         if chance > 0.0 && rand::random_bool(chance) {
             leave.cancel();
         }
@@ -120,7 +121,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
                 kept.finish().await;
             }
             base::polling::after_others().await;
-            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, active)))
+            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, active).omit_if(is_head)))
         }
     });
     if is_h2 {

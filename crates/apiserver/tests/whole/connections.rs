@@ -156,3 +156,17 @@ async fn headers_of_http2_may_be_long() {
     let request = request.header("authorization", "Bearer secret").body(Full::<Bytes>::default()).unwrap();
     assert_eq!(sender.send_request(request).await.unwrap().status(), 200);
 }
+
+#[tokio::test]
+async fn head_over_http2_has_a_length_and_no_body() {
+    let front = listen(|_| {}).await;
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), front.connect("h2").await).await.unwrap();
+    tokio::spawn(connection);
+    for (path, code) in [("/version", 200), (MAPS, 405)] {
+        let request = Request::head(format!("https://{}{path}", front.address)).header("authorization", "Bearer secret");
+        let response = sender.send_request(request.body(Full::<Bytes>::default()).unwrap()).await.unwrap();
+        assert_eq!(response.status(), code);
+        assert_ne!(response.headers()["content-length"], "0");
+        assert_eq!(response.collect().await.unwrap().to_bytes(), "");
+    }
+}

@@ -31,6 +31,7 @@ mod reads;
 mod rejections;
 mod requests;
 mod resource_metrics;
+mod responses;
 mod schemas;
 mod server;
 mod services;

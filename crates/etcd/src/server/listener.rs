@@ -219,6 +219,7 @@ async fn http(
         // Without client certificates, a successful call is the only credential that every configuration has.
         let unproven = (peer.is_none() && request.method() == http::Method::POST).then(|| (slot.clone(), source.clone()));
         let active = slot.activate();
+        let is_head = request.method() == http::Method::HEAD;
         handler.clone().handle(request).map(move |response| {
             if let Some((slot, source)) = unproven
                 && response.status().is_success()
@@ -226,7 +227,7 @@ async fn http(
             {
                 slot.authenticated_as(&source);
             }
-            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, active)))
+            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, active).omit_if(is_head)))
         })
     });
     let streams_in_task = InTask::default();

@@ -208,9 +208,11 @@ impl Server {
 type Answer = Box<dyn Fn(Request<Incoming>) -> Boxed<'static, http::Response<answers::Body>> + Send + Sync>;
 
 async fn talk(stream: wire::Stream, connection: Connection, answer: Answer) {
-    let service = service_fn(move |request| {
+    let service = service_fn(move |request: Request<Incoming>| {
         let active = connection.activate();
-        answer(request).map(move |response| Ok::<_, std::convert::Infallible>(response.map(|body| TrackedBody::new(body, active))))
+        let is_head = request.method() == http::Method::HEAD;
+        answer(request)
+            .map(move |response| Ok::<_, std::convert::Infallible>(response.map(|body| TrackedBody::new(body, active).omit_if(is_head))))
     });
     if let Err(error) = Builder::new(TokioExecutor::new()).serve_connection_with_upgrades(TokioIo::new(stream), service).await {
         tracing::debug!(%error, "a connection ended");

@@ -68,5 +68,6 @@ pub fn reply(call: &Call, code: u16, body: &impl Codec) -> Result<Response<Body>
 /// The Status that says that all is well.
 pub fn success(call: &Call, code: u16) -> Result<Response<Body>, StatusError> {
     let status = api::meta::v1::Status { status: Some("Success".into()), code: Some(i32::from(code)), ..Default::default() };
-    reply(call, code, &status)
+    let body = super::encode::media(crate::transport::status::encode(&status), call.view)?;
+    Ok(respond(code, HeaderValue::from_static(call.view.media.content_type()), body))
 }
