@@ -35,6 +35,7 @@ help:
 	@echo "make runtimes      run the runtime tests on newer containerd releases from Debian"
 	@echo "make upgrade-test  test upgrade and rollback under load and failures (OLDER=COMMIT)"
 	@echo "make mixed-test    test clusters that mix oxikube with upstream's binaries (UPSTREAM=DIR)"
+	@echo "make compare       compare our API server's responses with upstream's, field by field (as root)"
 	@echo "make vm-test       test install, reboot, power loss, upgrade and restore in a Debian 13 VM (STAGE=NAME)"
 	@echo "make arm64-test    cross-compile for arm64 and run the control plane under qemu-user"
 	@echo "make sim           run the datastore's deterministic simulation (SEEDS=1000; SEED=N traces one seed)"
@@ -119,6 +120,12 @@ mixed-test: build
 	@test -n "$(UPSTREAM)" || { echo "make mixed-test: set UPSTREAM to a directory with upstream's binaries (conda-forge: kubernetes-server, kubernetes-node)"; exit 1; }
 	@scripts/deps run test
 	scripts/with-kubectl cargo run --quiet --package testkit --bin e2e -- --binary $(BINARY) --upstream $(UPSTREAM)
+
+# COMPARE_FLAGS: the sections to run, and --verbose.
+.PHONY: compare
+compare: build
+	@scripts/deps run test
+	upstream="$(or $(UPSTREAM),$$(scripts/upstream))" && cargo run --quiet --package testkit --bin compare -- --binary $(BINARY) --upstream "$$upstream/kube-apiserver" $(COMPARE_FLAGS)
 
 # VM_BINARY, VM_PREVIOUS: prebuilt binaries of this version and of the release to upgrade from. STAGE: see docs/systemd.md.
 VM_PREVIOUS ?= target/release-21f8f97/$(BINARY)

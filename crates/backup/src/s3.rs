@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::{Request, Response};
+use outbound::{Blocking, BodyReader, Client, Redirects};
 use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
 use rusty_s3::{Credentials, S3Action, UrlStyle};
-use ureq::http::{Request, Response};
-use ureq::tls::{Certificate, TlsConfig};
-use ureq::{Agent, Body};
 
 use crate::catalog::{self, Entry, Name};
 use crate::{AtPath, Error, Progress, Result};
@@ -20,7 +20,7 @@ pub const SCHEME: &str = "s3://";
 const PART_BYTES: u64 = 8 << 20;
 const MAX_PARTS: u16 = 10_000;
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_DOCUMENT_BYTES: u64 = 10 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const ATTEMPTS: u32 = 3;
 
@@ -41,7 +41,7 @@ pub struct Location {
     bucket: rusty_s3::Bucket,
     key: String,
     credentials: Credentials,
-    agent: Agent,
+    client: Blocking,
 }
 
 impl Location {
@@ -56,14 +56,14 @@ impl Location {
         let invalid = || Error::S3Settings(format!("the endpoint {:?} is not of the form https://HOST[:PORT]", settings.endpoint));
         let endpoint = settings.endpoint.parse().map_err(|_| invalid())?;
         let bucket = rusty_s3::Bucket::new(endpoint, UrlStyle::Path, name.to_owned(), settings.region.clone()).map_err(|_| invalid())?;
-        Ok(Self { bucket, key: key.trim_matches('/').to_owned(), credentials: credentials(settings)?, agent: agent(settings)? })
+        Ok(Self { bucket, key: key.trim_matches('/').to_owned(), credentials: credentials(settings)?, client: client(settings)? })
     }
 
     /// Streams the object, and returns its length.
     pub fn download(&self) -> Result<(Box<dyn Read>, Option<u64>)> {
-        let body = self.send(&self.bucket.get_object(Some(&self.credentials), &self.key), &[])?.into_body();
-        let bytes = body.content_length();
-        Ok((Box::new(body.into_reader()), bytes))
+        let response = self.send(&self.bucket.get_object(Some(&self.credentials), &self.key), &[])?;
+        let bytes = response.headers().get("content-length").and_then(|length| length.to_str().ok()?.parse().ok());
+        Ok((Box::new(response.into_body()), bytes))
     }
 
     /// Uploads `file` under this prefix, and returns its URL. The object appears only when it is complete.
@@ -145,26 +145,31 @@ impl Location {
     }
 
     fn text<'a>(&self, action: &impl S3Action<'a>, body: &[u8]) -> Result<String> {
-        self.send(action, body)?.body_mut().read_to_string().map_err(|error| self.failed(error))
+        read_document(self.send(action, body)?).map_err(|error| self.failed(error))
     }
 
     /// Retries network and server errors.
-    fn send<'a, A: S3Action<'a>>(&self, action: &A, body: &[u8]) -> Result<Response<Body>> {
+    fn send<'a, A: S3Action<'a>>(&self, action: &A, body: &[u8]) -> Result<Response<BodyReader>> {
         let mut reason = String::new();
         for attempt in 0..ATTEMPTS {
             std::thread::sleep(Duration::from_millis(500) * attempt);
             let url = action.sign(SIGNATURE_LIFETIME);
-            let request = Request::builder().method(A::METHOD.to_str()).uri(url.as_str()).body(()).map_err(|error| self.failed(error))?;
-            let has_body = matches!(A::METHOD, rusty_s3::Method::Put | rusty_s3::Method::Post);
-            match if has_body { self.agent.run(request.map(|()| body)) } else { self.agent.run(request) } {
+            let mut request = Request::builder().method(A::METHOD.to_str()).uri(url.as_str());
+            if matches!(A::METHOD, rusty_s3::Method::Put | rusty_s3::Method::Post) {
+                // S3 requires it for an empty body too.
+                request = request.header("content-length", body.len());
+            }
+            match self.client.send(request.body(Bytes::copy_from_slice(body)).map_err(|error| self.failed(error))?) {
                 Ok(response) if response.status().is_success() => return Ok(response),
-                Ok(mut response) => {
-                    reason = format!("{} {}", response.status(), describe(&response.body_mut().read_to_string().unwrap_or_default()));
-                    if !response.status().is_server_error() {
+                Ok(response) => {
+                    let status = response.status();
+                    reason = format!("{status} {}", describe(&read_document(response).unwrap_or_default()));
+                    if !status.is_server_error() {
                         break;
                     }
                 }
-                Err(error) => reason = error.to_string(),
+                // Without the URL, which holds the signature.
+                Err(error) => reason = error.cause.to_string(),
             }
         }
         Err(self.failed(reason))
@@ -196,24 +201,17 @@ fn parse_credentials(text: &str) -> Option<Credentials> {
     Some(value("aws_session_token").map_or_else(|| Credentials::new(key, secret), |token| Credentials::new_with_token(key, secret, token)))
 }
 
-fn agent(settings: &Settings) -> Result<Agent> {
-    let roots = match &settings.ca_file {
-        Some(path) => pki::certificate::bundle_from_pem(&std::fs::read_to_string(path).at(path)?)
-            .map_err(|error| Error::S3Settings(error.in_file(path).to_string()))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .root_certs(roots.iter().map(|der| Certificate::from_der(der).to_owned()).into());
-    let config = Agent::config_builder()
-        .tls_config(tls.build())
-        .http_status_as_error(false)
-        .max_redirects(0)
-        .timeout_resolve(Some(CONNECT_TIMEOUT))
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .timeout_per_read(Some(IDLE_TIMEOUT))
-        .timeout_per_write(Some(IDLE_TIMEOUT));
-    Ok(config.build().new_agent())
+fn client(settings: &Settings) -> Result<Blocking> {
+    let mut builder = Client::builder("oxikube").redirects(Redirects::Never).timeout(IDLE_TIMEOUT);
+    if let Some(path) = &settings.ca_file {
+        let tls = pki::tls::client_config(&std::fs::read_to_string(path).at(path)?, None);
+        builder = builder.tls(Arc::new(tls.map_err(|error| Error::S3Settings(error.in_file(path).to_string()))?));
+    }
+    Blocking::new(builder.build()).map_err(|error| Error::S3Settings(format!("cannot start the HTTP client: {error}")))
+}
+
+fn read_document(response: Response<BodyReader>) -> std::io::Result<String> {
+    std::io::read_to_string(response.into_body().take(MAX_DOCUMENT_BYTES))
 }
 
 #[cfg(test)]

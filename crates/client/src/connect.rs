@@ -12,6 +12,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use kube::client::{Body, ConfigExt};
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
+use outbound::{Executor, Proxy};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tower::{BoxError, Service, ServiceBuilder, ServiceExt};
@@ -19,7 +20,6 @@ use tower::{BoxError, Service, ServiceBuilder, ServiceExt};
 use crate::limit::TokenBucket;
 use crate::metrics;
 use crate::patience::Patient;
-use crate::proxy::Proxy;
 use crate::servers::{Dialer, Way};
 
 /// client-go pings a connection that has been silent for so long, and closes it when the answer takes longer than this. It speaks HTTP/2; here TCP does it.
@@ -89,8 +89,8 @@ pub fn from_config(config: Config, user_agent: &str, qps: Option<f32>) -> Result
 /// have that variable for the sake of their images.
 pub fn through(proxy: Option<Proxy>, mut config: Config, user_agent: &str) -> Result<Client, ConnectError> {
     let Some(proxy) = proxy else { return from_config(config, user_agent, None) };
-    if let Some(login) = proxy.authorization().filter(|_| proxy.forwards(&config.cluster_url)) {
-        config.headers.push((header::PROXY_AUTHORIZATION, login.clone()));
+    if let Some(login) = proxy.request_authorization(&config.cluster_url) {
+        config.headers.push((header::PROXY_AUTHORIZATION, login));
     }
     choose_ring();
     // As in Go, a proxy with TLS is trusted by the same authorities as the server.
@@ -130,16 +130,6 @@ fn by(dialer: Dialer, config: Config, user_agent: &str, qps: Option<f32>) -> Res
     let limit = qps.filter(|&qps| qps > 0.0);
     let host = config.cluster_url.authority().map(ToString::to_string).unwrap_or_default();
     Ok(Client::new(Outgoing::new(Patient(service), agent, limit, None, &host), config.default_namespace))
-}
-
-/// Runs the connections of one of hyper's clients.
-#[derive(Clone, Copy)]
-pub struct Executor;
-
-impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, connection: F) {
-        hyper_util::rt::TokioExecutor::new().execute(base::polling::eagerly(connection));
-    }
 }
 
 /// Connections that notice a peer whose packets vanish.

@@ -16,7 +16,6 @@ pub mod meta;
 pub mod metrics;
 mod node_annotation;
 pub mod patience;
-pub mod proxy;
 pub mod queue;
 pub mod recorder;
 pub mod script;
@@ -25,7 +24,7 @@ mod trust;
 pub mod watch;
 
 pub use api::Api;
-pub use connect::{ConnectError, Executor, InProcessUser, config, config_of, from_config, from_kubeconfig, in_process, through};
+pub use connect::{ConnectError, InProcessUser, config, config_of, from_config, from_kubeconfig, in_process, pinned, through};
 pub use informer::{Common, Delta, Informer, Informers, Subscription};
 pub use kube::{self, Client, Resource, ResourceExt};
 pub use leader::{LeaderElector, LeaderOptions};

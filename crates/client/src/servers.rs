@@ -14,17 +14,17 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http::{HeaderName, HeaderValue, Request, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use kube::{Client, Config};
+use outbound::Proxy;
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tower::{BoxError, Service, ServiceExt};
 
 use crate::connect::{ConnectError, pinned};
-use crate::proxy::Proxy;
 
 /// The next server is tried when one does not take a connection within this time.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -167,12 +167,10 @@ pub enum Way {
 }
 
 type Tcp = TokioIo<TcpStream>;
-/// It has TLS of its own only where a proxy wants that.
-pub(crate) type Link = MaybeHttpsStream<Tcp>;
 
 /// Ends when its server is left for another one.
 pub struct Stream {
-    link: Link,
+    link: TokioIo<wire::Stream>,
     /// The other end is a proxy that takes requests with whole URLs.
     is_forwarded: bool,
     left: Option<oneshot::Receiver<()>>,
@@ -181,7 +179,7 @@ pub struct Stream {
 
 impl From<Tcp> for Stream {
     fn from(tcp: Tcp) -> Self {
-        Self { link: Link::Http(tcp), is_forwarded: false, left: None, is_left: false }
+        Self { link: TokioIo::new(Box::new(tcp.into_inner())), is_forwarded: false, left: None, is_left: false }
     }
 }
 
@@ -221,8 +219,21 @@ impl Write for Stream {
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        self.link.connected().proxy(self.is_forwarded)
+        Connected::new().proxy(self.is_forwarded)
     }
+}
+
+async fn connect_through(
+    proxy: &Proxy,
+    mut connector: HttpsConnector<HttpConnector>,
+    server: &Uri,
+) -> Result<wire::Stream, outbound::Cause> {
+    // Only the text is kept: as a source, the error would be mistaken for the server's.
+    let stream = connector.call(proxy.address().clone()).await.map_err(|error| {
+        let address = proxy.address().authority().map_or("", |authority| authority.as_str());
+        outbound::Cause::Proxy(format!("{address}: {}", outbound::Cause::of(&*error)))
+    })?;
+    proxy.handshake(Box::new(TokioIo::new(stream)), server).await
 }
 
 impl Service<Uri> for Dialer {
@@ -240,7 +251,7 @@ impl Service<Uri> for Dialer {
             match (way, of(&uri.to_string())) {
                 (Way::Through(through), _) => {
                     let (proxy, connector) = &*through;
-                    let link = Box::pin(proxy.connect(connector.clone(), &uri)).await?;
+                    let link = TokioIo::new(connect_through(proxy, connector.clone(), &uri).boxed().await?);
                     Ok(Stream { link, is_forwarded: proxy.forwards(&uri), left: None, is_left: false })
                 }
                 (Way::Only(address), _) => Ok(tcp.oneshot(at(&uri, &address)?).await?.into()),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 use etcd::pb;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::connection::Channel;
@@ -277,14 +276,9 @@ async fn tidy(ctl: &Ctl, channel: &Channel, prefix: &str, matches: &ArgMatches) 
 /// From the server's metrics, without TLS, as upstream asks for them.
 async fn resident_memory(endpoint: &str) -> Result<f64, String> {
     let host = endpoint.trim_start_matches("http://").trim_end_matches('/');
-    let fetch = async {
-        let mut stream = tokio::net::TcpStream::connect(host).await?;
-        stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(String::from_utf8_lossy(&answer).into_owned())
-    };
-    let text = fetch.await.map_err(|error| format!("fetch error: {error}"))?;
+    let response = outbound::Client::builder("etcdctl").build().get(&format!("http://{host}/metrics"), 16 << 20).await;
+    let body = response.map_err(|error| format!("fetch error: {error}"))?.into_body();
+    let text = String::from_utf8_lossy(&body);
     let value = text.lines().find_map(|line| line.strip_prefix(MEMORY)).ok_or_else(|| format!("could not find: {MEMORY}"))?;
     value.trim().parse().map_err(|error| format!("parse error: {error}"))
 }

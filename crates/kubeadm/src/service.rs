@@ -155,15 +155,8 @@ pub async fn wait(root: &Root, limit: Duration) -> Result<()> {
 }
 
 async fn is_well(address: &str) -> Result<bool> {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let ask = async {
-        let mut stream = tokio::net::TcpStream::connect(address).await?;
-        stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer.lines().next().is_some_and(|line| line.contains(" 200 ")))
-    };
-    Ok(tokio::time::timeout(Duration::from_secs(5), ask).await??)
+    let client = outbound::Client::builder("kubeadm").proxies(outbound::Proxies::Direct).timeout(Duration::from_secs(5)).build();
+    Ok(client.get(&format!("http://{address}/healthz"), 64 << 10).await?.status() == 200)
 }
 
 /// The kubelet's flags beside `arguments`: kubeadm's, then those of the machine's admin.

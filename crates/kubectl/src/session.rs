@@ -20,10 +20,10 @@ use crate::failure::Refused;
 use crate::flags::{Flag, Given};
 use crate::kubeconfig::access::{Access, Pod};
 use crate::kubeconfig::credentials::Credentials;
+use crate::preferences;
 use crate::resources::Resources;
 use crate::trace::{self, Trace};
 use crate::watch::Lines;
-use crate::{preferences, proxies};
 
 const JSON: &str = "application/json";
 /// As upstream's client (client-go/rest/request.go).
@@ -107,7 +107,7 @@ impl Session {
         access.cluster["proxy-url"] = "none".into();
         let config = client::config_of(&access.cluster, &access.user).await.context("the kubeconfig cannot be used")?;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-        let proxy = access.proxy.or_else(|| proxies::of_environment(&config.cluster_url));
+        let proxy = access.proxy.or_else(|| outbound::Proxy::from_environment(&config.cluster_url));
         let client = client::through(proxy, config, &agent())?;
         let timeout = given.text("request-timeout");
         let is_time = timeout.parse::<u64>().is_ok() || base::duration::parse(timeout).is_ok();

@@ -8,8 +8,6 @@ use client::kube::client::Body;
 use http::{Request, Uri, header};
 use http_body_util::BodyExt;
 
-use crate::proxies;
-
 const TRIES: usize = 3;
 const MAX_REDIRECTS: usize = 10;
 
@@ -61,7 +59,7 @@ async fn follow(address: &str) -> Result<Answer> {
 async fn get(uri: &Uri) -> Result<http::Response<Body>> {
     let host = uri.authority().map(ToString::to_string).unwrap_or_default();
     let server = format!("{}://{host}", uri.scheme_str().unwrap_or("https")).parse()?;
-    let client = client::through(proxies::of_environment(uri), Config::new(server), "kubectl")?;
+    let client = client::through(outbound::Proxy::from_environment(uri), Config::new(server), "kubectl")?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let request = Request::get(path).header(header::ACCEPT, "*/*").body(Body::empty())?;
     client.send(request).await.map_err(|error| {

@@ -23,6 +23,17 @@ fn settings(node: &Installation) -> Settings {
     }
 }
 
+/// Applies the node's proxy settings to this process's own requests: to OIDC issuers, webhook URLs and S3.
+pub fn install_proxy(node: &Installation) {
+    let inherited = outbound::Environment::inherited();
+    let environment = outbound::Environment {
+        http_proxy: node.config.http_proxy.clone().unwrap_or(inherited.http_proxy),
+        https_proxy: node.config.https_proxy.clone().unwrap_or(inherited.https_proxy),
+        no_proxy: format!("{},{}", inherited.no_proxy, settings(node).proxy.bypass.join(",")),
+    };
+    environment.install();
+}
+
 /// Saves the shell's proxy variables where nothing is configured, because systemd starts the daemon without them.
 pub fn adopt_proxy(sources: &mut Sources, requested: &Changes) -> Result<()> {
     let (configured, mut changes) = (sources.values()?.0, Changes::default());
@@ -32,7 +43,7 @@ pub fn adopt_proxy(sources: &mut Sources, requested: &Changes) -> Result<()> {
     for (key, variable) in Proxy::VARIABLES {
         let is_open = !configured.contains_key(key) && !requested.unset.iter().any(|unset| unset == key);
         if let Some(value) = Proxy::inherited(variable).filter(|_| is_open) {
-            say!("Saving {variable} for image pulls. To remove it: --unset {key}");
+            say!("Saving {variable} for image pulls and other outbound requests. To remove it: --unset {key}");
             changes.set.set(key, value.into());
         }
     }

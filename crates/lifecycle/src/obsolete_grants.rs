@@ -60,14 +60,15 @@ async fn remove(node: &Installation, admin: &Client) -> Result<()> {
 
 async fn check_isolates(node: &Installation, address: IpAddr) -> Result<()> {
     let mut config = client::config(&node.layout.admin_conf()).await?;
-    config.cluster_url = format!("https://{}", SocketAddr::new(address, node.config.apiserver_bind_port)).parse()?;
-    config.proxy_url = None;
+    let server = SocketAddr::new(address, node.config.apiserver_bind_port);
+    config.cluster_url = format!("https://{server}").parse()?;
     let review = SubjectAccessReview::decode_value(&json!({ "spec": {
         "user": format!("system:node:{}", node.name()), "groups": ["system:nodes"],
         "resourceAttributes": { "verb": "list", "resource": "namespaces" },
     } }))?;
     // Our usual client could fail over to another server.
-    let review = Api::<SubjectAccessReview>::all(Client::try_from(config)?).create(&PostParams::default(), &review).await?;
+    let review =
+        Api::<SubjectAccessReview>::all(client::pinned(config, server.to_string())?).create(&PostParams::default(), &review).await?;
     ensure!(
         review.status.and_then(|status| status.reason).as_deref() == Some(apiserver::node_isolation::ALLOWED),
         "it is not upgraded yet"

@@ -9,11 +9,8 @@ use container_api::cri::{
     ContainerState, ImageFsInfoRequest, ImageSpec, ImageStatusRequest, ListContainersRequest, ListImagesRequest, ListPodSandboxRequest,
     PodSandbox, PodSandboxState, RemoveImageRequest, RemovePodSandboxRequest, StatusRequest, StopPodSandboxRequest, VersionRequest,
 };
-use http_body_util::{BodyExt, Empty};
-use hyper_util::rt::TokioIo;
 use kubelet::runtime::calls::ask;
 use serde::{Deserialize, Serialize};
-use tokio::net::UnixStream;
 use tonic::transport::Channel;
 
 /// containerd opens its socket a moment before it serves, and has no code for that (pkg/cri/instrument/instrumented_service.go, checkInitialized).
@@ -167,18 +164,11 @@ impl Runtime {
 
 /// CRI-O serves its configuration beside CRI, for `crio status config` (server/inspect.go).
 async fn crios_configuration(socket: &Path) -> Result<String> {
-    let stream = TokioIo::new(Box::new(UnixStream::connect(socket).await?) as wire::Stream);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    let request = http::Request::get("/config").header("host", "crio").body(Empty::<bytes::Bytes>::new())?;
-    // The sender goes with the exchange, and the connection ends with it.
-    let exchange = async move {
-        let answer = sender.send_request(request).await?;
-        ensure!(answer.status().is_success(), "it answers {}", answer.status());
-        anyhow::Ok(answer.into_body().collect().await?.to_bytes())
-    };
-    let (body, _) = tokio::time::timeout(PATIENCE, futures::future::join(exchange, connection)).await.context("it does not respond")?;
-    let body = body?;
-    Ok(String::from_utf8_lossy(&body).into_owned())
+    let socket = socket.to_owned();
+    let builder = outbound::Client::builder("oxikube").proxies(outbound::Proxies::Direct).timeout(PATIENCE);
+    let response = builder.dialer(move |_, _| wire::unix(socket.clone())()).build().get("http://crio/config", 1 << 20).await?;
+    ensure!(response.status().is_success(), "it responded with {}", response.status());
+    Ok(String::from_utf8_lossy(response.body()).into_owned())
 }
 
 fn is_of(labels: &HashMap<String, String>, kubelet_root: &Path) -> bool {

@@ -50,7 +50,7 @@ pub enum Cause {
 
 impl Cause {
     /// The innermost cause: hyper's outer errors only name a phase.
-    pub(crate) fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+    pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
         let innermost = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
         if innermost.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message) {
             return Self::Transport("EOF".into());

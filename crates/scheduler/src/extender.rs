@@ -71,7 +71,8 @@ impl Extender {
         let user = json!({ "client-certificate": tls.cert_file, "client-certificate-data": tls.cert_data, "client-key": tls.key_file,
             "client-key-data": tls.key_data });
         let config = client::config_of(&cluster, &user).await.map_err(|error| fault(&error))?;
-        let client = client::from_config(config, "kube-scheduler", None).map_err(|error| fault(&error))?;
+        let proxy = outbound::Proxy::from_environment(&config.cluster_url);
+        let client = client::through(proxy, config, "kube-scheduler").map_err(|error| fault(&error))?;
         Ok(self.client.get_or_init(|| client))
     }
 

@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-/// Gets the path and the body, gives the code and the answer. A text is sent as it is.
+/// Gets the path and the body, gives the code and the answer. A text is sent as it is; with a 3xx code it is also the `Location`.
 pub type Answer = dyn Fn(&str, Value) -> (u16, Value) + Send + Sync;
 
 /// Stops when it is dropped.
@@ -107,6 +107,10 @@ pub fn accept_with(
 }
 
 async fn respond(request: Request<Incoming>, Answering { answer, may_block }: Answering) -> Result<Response<Full<Bytes>>, Infallible> {
+    // As the firewalls in front of many public servers do.
+    if request.uri().path().contains("/.well-known/") && !request.headers().contains_key(http::header::USER_AGENT) {
+        return Ok(Response::builder().status(403).body(Full::default()).unwrap_or_default());
+    }
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
@@ -116,5 +120,8 @@ async fn respond(request: Request<Incoming>, Answering { answer, may_block }: An
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
+    if let Some(Ok(location)) = value.as_str().filter(|_| response.status().is_redirection()).map(http::HeaderValue::from_str) {
+        response.headers_mut().insert(http::header::LOCATION, location);
+    }
     Ok(response)
 }

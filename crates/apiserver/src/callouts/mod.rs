@@ -11,24 +11,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioTimer;
+use outbound::{Client, Redirects};
 use parking_lot::Mutex;
 
 pub use named::{Logins, Named};
 pub use tls::{Identity, Trust};
 
-use self::dialer::{DialError, Dialer};
 use crate::Objects;
 use crate::egress::{Egress, Network};
-use crate::transport::body::{RequestBody, request_body};
+use crate::transport::body::RequestBody;
 
-/// An idle connection is kept for so long, as Go's client does it.
-const IDLE: Duration = Duration::from_secs(90);
 /// No answer may be longer: a list of converted objects is as long as that of the stored ones.
 const MAX_ANSWER: usize = 64 * 1024 * 1024;
 
@@ -36,12 +31,6 @@ const MAX_ANSWER: usize = 64 * 1024 * 1024;
 pub enum Destination {
     /// `host:port`.
     Host {
-        host: String,
-        port: u16,
-    },
-    /// The same, by a way that was chosen for it.
-    By {
-        network: Network,
         host: String,
         port: u16,
     },
@@ -81,18 +70,10 @@ impl Destination {
         Self::Service { namespace: namespace.to_owned(), name: name.to_owned(), port }
     }
 
-    /// What the server calls itself in its certificate.
-    fn server_name(&self) -> String {
-        match self {
-            Self::Host { host, .. } | Self::By { host, .. } => host.trim_matches(['[', ']']).to_owned(),
-            Self::Service { namespace, name, .. } => format!("{name}.{namespace}.svc"),
-        }
-    }
-
     pub fn authority(&self) -> String {
         match self {
-            Self::Host { host, port } | Self::By { host, port, .. } => format!("{host}:{port}"),
-            Self::Service { port, .. } => format!("{}:{port}", self.server_name()),
+            Self::Host { host, port } => format!("{host}:{port}"),
+            Self::Service { namespace, name, port } => format!("{name}.{namespace}.svc:{port}"),
         }
     }
 }
@@ -114,7 +95,7 @@ pub struct CallError(pub String);
 pub struct Remote {
     /// `https://host:port`.
     origin: String,
-    client: Client<Dialer, RequestBody>,
+    client: Client,
 }
 
 /// Who is called now. Connections to a server stay while anybody holds its `Remote`.
@@ -137,14 +118,21 @@ impl Callouts {
         &self.egress
     }
 
+    /// A client for an OIDC issuer's documents, which may be on any host.
+    pub fn issuer_client(&self, trust: &Trust, network: Network) -> Result<Client, CallError> {
+        let builder = Client::builder("kube-apiserver").redirects(Redirects::HttpsOnly).tls(tls::config(trust, None).map_err(CallError)?);
+        Ok(self.dial_hosts(builder, network).build())
+    }
+
     pub fn remote(&self, peer: &Peer) -> Result<Arc<Remote>, CallError> {
         let mut known = self.known.lock();
         if let Some(remote) = known.get(peer).and_then(Weak::upgrade) {
             return Ok(remote);
         }
         known.retain(|_, remote| remote.strong_count() > 0);
-        let dialer = Dialer::new(self.objects.clone(), self.egress.clone(), peer).map_err(CallError)?;
-        let client = Client::builder(client::Executor).pool_idle_timeout(IDLE).pool_timer(TokioTimer::new()).build(dialer);
+        let tls = tls::config(&peer.trust, peer.identity.as_deref()).map_err(CallError)?;
+        let builder = Client::builder("kube-apiserver-admission").redirects(Redirects::SameOrigin).tls(tls);
+        let client = self.dial_place(builder, &peer.place).build();
         let scheme = if peer.trust == Trust::Plain { "http" } else { "https" };
         let remote = Arc::new(Remote { origin: format!("{scheme}://{}", peer.place.authority()), client });
         known.insert(peer.clone(), Arc::downgrade(&remote));
@@ -162,8 +150,7 @@ impl Remote {
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
         let url = self.url(path);
         *request.uri_mut() = url.parse().map_err(|error| CallError(format!("{url:?} is not a URL: {error}")))?;
-        *request.version_mut() = http::Version::HTTP_11;
-        self.client.request(request).await.map_err(|error| CallError(cause_of(&error)))
+        self.client.forward(request).await.map_err(|cause| CallError(cause.to_string()))
     }
 
     /// Posts JSON and gives the JSON that is answered, within `limit`.
@@ -177,60 +164,14 @@ impl Remote {
         let mark = if path.contains('?') { '&' } else { '?' };
         let path = format!("{}{path}{mark}timeout={seconds}s", if path.starts_with('/') { "" } else { "/" });
         let json = HeaderValue::from_static("application/json");
-        let mut request = Request::builder().method(Method::POST).uri(&path).header(CONTENT_TYPE, &json).header(ACCEPT, json);
-        // Firewalls before servers often refuse who has none.
-        request = request.header(USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
+        let mut request = Request::builder().method(Method::POST).uri(self.url(&path)).header(CONTENT_TYPE, &json).header(ACCEPT, json);
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let request =
-            request.body(request_body(Full::new(body))).map_err(|error| CallError(format!("Post {:?}: {error}", self.url(&path))))?;
-        self.exchange("Post", request, limit, MAX_ANSWER).await
+        let request = request.body(body).map_err(|error| CallError(format!("Post {:?}: {error}", self.url(&path))))?;
+        let response = self.client.with_timeout(limit).fetch(request, MAX_ANSWER).await.map_err(|error| CallError(error.to_string()))?;
+        if response.status().is_success() { Ok(response.into_body()) } else { Err(CallError(refusal(response.status(), response.body()))) }
     }
-
-    /// Gets a document of at most `longest` bytes.
-    pub async fn get(
-        &self,
-        path: &str,
-        accept: &'static str,
-        authorization: Option<HeaderValue>,
-        limit: Duration,
-        longest: usize,
-    ) -> Result<Bytes, CallError> {
-        let mut request = Request::get(path).header(ACCEPT, HeaderValue::from_static(accept));
-        if let Some(authorization) = authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let request =
-            request.body(request_body(Full::new(Bytes::new()))).map_err(|error| CallError(format!("Get {:?}: {error}", self.url(path))))?;
-        self.exchange("Get", request, limit, longest).await
-    }
-
-    async fn exchange(&self, verb: &str, request: Request<RequestBody>, limit: Duration, longest: usize) -> Result<Bytes, CallError> {
-        let url = self.url(request.uri().path_and_query().map_or("/", |path| path.as_str()));
-        let failed = |why: &str| CallError(format!("{verb} \"{url}\": {why}"));
-        let answered = tokio::time::timeout(limit, async {
-            let response = self.send(request).await.map_err(|error| failed(&error.0))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), longest).collect().await.map_err(|error| failed(&error.to_string()))?;
-            Ok::<_, CallError>((status, body.to_bytes()))
-        });
-        let (status, body) = answered.await.map_err(|_| failed("context deadline exceeded"))??;
-        if status.is_success() { Ok(body) } else { Err(CallError(refusal(status, &body))) }
-    }
-}
-
-/// The first cause that says more than that there was an error.
-fn cause_of(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut last = error;
-    loop {
-        if let Some(dialed) = last.downcast_ref::<DialError>() {
-            return dialed.to_string();
-        }
-        let Some(next) = last.source() else { break };
-        last = next;
-    }
-    if last.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message) { "EOF".to_owned() } else { last.to_string() }
 }
 
 /// An answer that is an error (NewGenericServerResponse in apimachinery/pkg/api/errors).

@@ -1,6 +1,6 @@
 //! Whom a call believes, and who it says it is.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use rustls::ClientConfig;
 
@@ -45,24 +45,7 @@ pub fn config(trust: &Trust, identity: Option<&Identity>) -> Result<Arc<ClientCo
             pki::tls::client_config(pem, identity).map_err(|error| format!("unable to load root certificates: {error}"))?
         }
         Trust::Anybody | Trust::Plain => pki::tls::unverified_client_config(identity).map_err(|error| error.to_string())?,
-        Trust::System => {
-            let mut config = pki::tls::unverified_client_config(identity).map_err(|error| error.to_string())?;
-            let verifier = pki::tls::server_verifier(roots()).map_err(|error| format!("the system CAs: {error}"))?;
-            config.dangerous().set_certificate_verifier(verifier);
-            config
-        }
+        Trust::System => return outbound::system_tls(identity).map_err(|cause| cause.to_string()),
     };
     Ok(Arc::new(config))
-}
-
-/// The authorities that the machine believes, read once as Go does it.
-fn roots() -> &'static [Vec<u8>] {
-    static ROOTS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
-    ROOTS.get_or_init(|| {
-        let found = rustls_native_certs::load_native_certs();
-        for error in &found.errors {
-            tracing::warn!(%error, "cannot read a system CA certificate; servers signed by it are not trusted");
-        }
-        found.certs.iter().map(|certificate| certificate.to_vec()).collect()
-    })
 }

@@ -12,15 +12,12 @@ use http::Uri;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::callouts::{Identity, Trust, tls};
 use crate::options::file;
 
 const FLAG: &str = "--egress-selector-config-file";
-/// No proxy says more before it lets bytes through.
-const LONGEST_ANSWER: usize = 8192;
 
 pub type Connection = wire::Stream;
 
@@ -88,7 +85,7 @@ impl Egress {
 
 impl Proxy {
     async fn connect(&self, address: &str) -> io::Result<Connection> {
-        let (mut stream, proxy): (Connection, String) = match self {
+        let (stream, proxy): (Connection, String) = match self {
             Self::Socket(path) => {
                 (Box::new(UnixStream::connect(path).await.map_err(|e| unreachable(path.display(), &e))?), path.display().to_string())
             }
@@ -106,34 +103,12 @@ impl Proxy {
                 }
             }
         };
-        ask(&mut stream, &proxy, address).await?;
-        Ok(stream)
+        outbound::tunnel(stream, address, None).await.map_err(|error| io::Error::other(format!("proxy error from {proxy}: {error}")))
     }
 }
 
 fn unreachable(proxy: impl std::fmt::Display, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("dialing proxy \"{proxy}\" failed: {error}"))
-}
-
-/// Reads byte by byte: what follows the answer is the other server's.
-async fn ask(stream: &mut Connection, proxy: &str, address: &str) -> io::Result<()> {
-    stream.write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"\r\n\r\n") {
-        if answer.len() >= LONGEST_ANSWER {
-            return Err(io::Error::other(format!("the response to CONNECT to {address} via proxy {proxy} does not end")));
-        }
-        let failed = |error| io::Error::other(format!("reading HTTP response from CONNECT to {address} via proxy {proxy} failed: {error}"));
-        answer.push(stream.read_u8().await.map_err(failed)?);
-    }
-    let text = String::from_utf8_lossy(&answer);
-    let status = text.lines().next().unwrap_or_default().split_once(' ').map_or("", |(_, status)| status);
-    if status.starts_with("200") {
-        return Ok(());
-    }
-    let code = status.split(' ').next().unwrap_or_default();
-    Err(io::Error::other(format!("proxy error from {proxy} while dialing {address}, code {code}: {status}")))
 }
 
 #[derive(Deserialize)]
@@ -271,6 +246,7 @@ impl Files {
 #[cfg(test)]
 mod tests {
     use tokio::io::BufReader;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
 
     use super::*;
@@ -324,7 +300,8 @@ mod tests {
         stream.read_exact(&mut greeting).await.unwrap();
         assert_eq!(&greeting, b"hello");
         let refused = egress.connect(Network::Cluster, "fd00::1", 443).await.err().unwrap().to_string();
-        let expected = format!("proxy error from {} while dialing [fd00::1]:443, code 503: 503 Service Unavailable", socket.display());
+        let expected =
+            format!("proxy error from {}: the proxy responded to CONNECT [fd00::1]:443 with 503 Service Unavailable", socket.display());
         assert_eq!(refused, expected);
         assert_eq!(proxy.await.unwrap(), ["CONNECT 10.0.0.1:10250 HTTP/1.1", "CONNECT [fd00::1]:443 HTTP/1.1"]);
     }

@@ -72,7 +72,7 @@ impl Issuer {
     async fn new() -> Self {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (ca, certificate, key) = answers::certificates(&[], vec![address.ip()]).unwrap();
+        let (ca, certificate, key) = answers::certificates(&["issuer.test"], vec![address.ip()]).unwrap();
         Self { url: format!("https://{address}/realm"), address, ca, certificate, key, keys: Arc::default(), groups: Arc::default() }
     }
 
@@ -80,7 +80,8 @@ impl Issuer {
         let (url, keys, groups) = (self.url.clone(), self.keys.clone(), self.groups.clone());
         let answer: Arc<Answer> = Arc::new(move |path, _| match path {
             "/realm/.well-known/openid-configuration" => (200, json!({"issuer": url, "jwks_uri": format!("{url}/keys")})),
-            "/realm/keys" => (200, json!({"keys": *keys.lock()})),
+            "/realm/keys" => (302, json!("moved/keys")),
+            "/realm/moved/keys" => (200, json!({"keys": *keys.lock()})),
             "/realm/groups" => (200, json!(*groups.lock())),
             _ => (404, Value::Null),
         });
@@ -437,4 +438,38 @@ fn what_contradicts_itself_is_refused() {
         "clusters: []",
         "current-context",
     );
+}
+
+#[tokio::test]
+async fn an_issuer_behind_a_proxy() {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+    let issuer = Issuer { url: "https://issuer.test/realm".into(), ..Issuer::new().await };
+    let (tasks, address, token) = (base::Tasks::new(), issuer.address, issuer.token(&issuer.signing(), json!({})));
+    issuer.start(&tasks).await;
+    let proxy = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    // Other tests in this process use loopback addresses and Services, which bypass the proxy.
+    outbound::Environment { https_proxy: proxy.local_addr().unwrap().to_string(), http_proxy: String::new(), no_proxy: String::new() }
+        .install();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = proxy.accept().await {
+            tokio::spawn(async move {
+                let (mut stream, mut head) = (BufReader::new(stream), String::new());
+                while stream.read_line(&mut head).await? > 2 {}
+                assert!(head.starts_with("CONNECT issuer.test:443 "), "{head}");
+                stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
+                tokio::io::copy_bidirectional(&mut stream, &mut tokio::net::TcpStream::connect(address).await?).await
+            });
+        }
+    });
+    let config = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": [{
+        "issuer": {"url": issuer.url, "audiences": ["kubernetes"], "certificateAuthority": issuer.ca},
+        "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
+    }]});
+    let server = server(|options, folder| {
+        std::fs::write(options.auth.authentication_config.insert(folder.join("authentication.yaml")), config.to_string()).unwrap();
+    })
+    .await;
+    crate::server::until("the token is accepted", async || server.who(&token).await.is_ok()).await;
+    outbound::Environment::inherited().install();
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
-use client::proxy::Proxy;
+use outbound::Proxy;
 use serde_json::{Value, json};
 
 use super::{Files, Section};

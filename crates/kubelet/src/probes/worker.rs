@@ -185,7 +185,7 @@ async fn exec_probe(job: &Job, command: Vec<String>, timeout: Duration) -> Outco
 async fn tcp_probe(host: &str, port: u16, timeout: Duration) -> Outcome {
     match tokio::time::timeout(timeout, tokio::net::TcpStream::connect((host, port))).await {
         Ok(Ok(_)) => Outcome::Success,
-        Ok(Err(error)) => Outcome::Failure(format!("dial tcp {host}:{port}: {}", http::dial_text(&error))),
+        Ok(Err(error)) => Outcome::Failure(format!("dial tcp {host}:{port}: {}", outbound::describe_io(&error))),
         Err(_) => Outcome::Failure(format!("dial tcp {host}:{port}: i/o timeout")),
     }
 }

@@ -99,9 +99,9 @@ keys! {
     "default-runtime", Node, Text, default_runtime: String = "runc";
     /// containerd's snapshotter: overlayfs or native; by default overlayfs where the data directory supports it
     "snapshotter", Node, Text, snapshotter: Option<Snapshotter> = null;
-    /// Proxy for image pulls over HTTP; by default $HTTP_PROXY
+    /// Proxy for image pulls and other outbound requests over HTTP; by default $HTTP_PROXY
     "http-proxy", Node, Secret, http_proxy: Option<String> = null;
-    /// Proxy for image pulls over HTTPS; by default $HTTPS_PROXY
+    /// Proxy for image pulls and other outbound requests over HTTPS; by default $HTTPS_PROXY
     "https-proxy", Node, Secret, https_proxy: Option<String> = null;
     /// Comma-separated hosts, domains and CIDRs that bypass the proxy; by default $NO_PROXY
     "no-proxy", Node, Text, no_proxy: Option<String> = null;

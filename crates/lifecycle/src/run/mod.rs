@@ -36,6 +36,7 @@ pub async fn daemon(mut node: Installation) -> Result<()> {
     daemon::write_pid(&layout.pid_file(), std::process::id())?;
     layout::remove(&layout.failure_file())?;
     notes::clear(&layout);
+    crate::managed_runtime::install_proxy(&node);
     components::warnings(&node.config).iter().for_each(|warning| notes::tell(&layout, warning));
     supervisor.update(|report| report.inputs = observe::inputs(&node));
     report::serve(&layout, supervisor.report(), &tasks)?;

@@ -16,7 +16,6 @@ use serde_json::Value;
 use super::keys::{Keys, Reach};
 
 const LIMIT: Duration = Duration::from_secs(30);
-const LONGEST: usize = 1024 * 1024;
 /// There are few who tell groups: an endless number of them is a mistake.
 const MOST_ISSUERS: usize = 32;
 
@@ -58,12 +57,11 @@ impl Distributed {
     }
 
     async fn ask(&self, source: &Source, tasks: &base::Tasks) -> Result<Value, String> {
-        let (remote, path) = self.reach.remote(&source.endpoint)?;
         let authorization = (!source.access_token.is_empty())
             .then(|| HeaderValue::from_str(&format!("Bearer {}", source.access_token)))
             .transpose()
             .map_err(|_| "the access token has characters that are invalid in a header".to_owned())?;
-        let answer = remote.get(&path, "*/*", authorization, LIMIT, LONGEST).await.map_err(|error| error.0)?;
+        let answer = self.reach.get(&source.endpoint, authorization, LIMIT).await?;
         let token = std::str::from_utf8(&answer).map_err(|_| "the response is not a token")?.trim();
         let issuer = jws::peek_claims(token).ok_or("the response is not a token")?["iss"].as_str().unwrap_or_default().to_owned();
         let verified = self.keys_of(&issuer, tasks)?.verify(token, &self.methods).await?;

@@ -7,13 +7,15 @@ use std::time::Duration;
 use base::clock;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::header::{ACCEPT, AUTHORIZATION};
+use http::{HeaderValue, Request};
 use pki::jws::{self, VerifyingKey};
 use serde::Deserialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::callouts::{Callouts, Destination, Peer, Remote, Trust};
-use crate::egress::Network;
+use crate::callouts::{CallError, Destination};
 
 /// Limits of one document.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -82,21 +84,18 @@ struct Header {
 
 /// How the servers of an issuer are reached.
 #[derive(Clone)]
-pub struct Reach {
-    pub trust: Trust,
-    pub network: Network,
-    pub callouts: Arc<Callouts>,
-}
+pub struct Reach(pub Result<outbound::Client, CallError>);
 
 impl Reach {
-    /// The server of a URL, and the path there.
-    pub fn remote(&self, url: &str) -> Result<(Arc<Remote>, String), String> {
-        let (place, path) = match Destination::of_url(url)? {
-            (Destination::Host { host, port }, path) => (Destination::By { network: self.network, host, port }, path),
-            found => found,
-        };
-        let remote = self.callouts.remote(&Peer { place, trust: self.trust.clone(), identity: None }).map_err(|error| error.0)?;
-        Ok((remote, if path.starts_with('/') { path } else { format!("/{path}") }))
+    /// Downloads a document over HTTPS.
+    pub async fn get(&self, url: &str, authorization: Option<HeaderValue>, timeout: Duration) -> Result<Bytes, String> {
+        Destination::of_url(url)?;
+        let request = Request::get(url).header(ACCEPT, "application/json, */*").body(Bytes::new());
+        let mut request = request.map_err(|error| format!("{url}: {error}"))?;
+        request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value)));
+        let client = self.0.as_ref().map_err(ToString::to_string)?.with_timeout(timeout);
+        let response = client.fetch(request, LONGEST).await.map_err(|error| error.to_string())?;
+        if response.status().is_success() { Ok(response.into_body()) } else { Err(format!("Get {url:?}: {}", response.status())) }
     }
 }
 
@@ -121,8 +120,7 @@ impl Keys {
     }
 
     async fn get<T: serde::de::DeserializeOwned>(&self, url: &str) -> Result<T, String> {
-        let (remote, path) = self.reach.remote(url)?;
-        let bytes = remote.get(&path, "application/json", None, LIMIT, LONGEST).await.map_err(|error| error.0)?;
+        let bytes = self.reach.get(url, None, LIMIT).await?;
         serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))
     }
 

@@ -161,7 +161,7 @@ impl Said {
                 "controlplane" => Network::ControlPlane,
                 _ => Network::Direct,
             };
-            let reach = keys::Reach { trust, network, callouts: callouts.clone() };
+            let reach = keys::Reach(callouts.issuer_client(&trust, network));
             let distributed = mapping.groups_claim().map(|claim| Distributed {
                 claim: claim.to_owned(),
                 reach: reach.clone(),
