@@ -1,109 +1,42 @@
-//! Files that an address names.
+//! Downloads the files that `-f` and kustomizations name by URL.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
-use client::kube::Config;
-use client::kube::client::Body;
-use http::{Request, Uri, header};
-use http_body_util::BodyExt;
+use anyhow::{Result, anyhow, bail};
+use outbound::Cause;
 
-const TRIES: usize = 3;
-const MAX_REDIRECTS: usize = 10;
+use crate::commands::VERSION;
+use crate::sanitize::redact_url;
 
-/// What is there. Tries again when the server has trouble.
-pub async fn read(address: &str) -> Result<Vec<u8>> {
-    let mut tries = 1;
-    loop {
-        let result = follow(address).await;
-        let is_trouble = result.as_ref().map_or(true, |answer| answer.status.is_server_error());
-        if is_trouble && tries < TRIES {
-            tries += 1;
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            continue;
+const ATTEMPTS: usize = 3;
+const TIMEOUT: Duration = Duration::from_secs(600);
+const MAX_BYTES: usize = 1 << 30;
+
+/// Retries after connection and server errors.
+pub async fn read(url: &str) -> Result<Vec<u8>> {
+    let client = outbound::Client::builder(&format!("kubectl/{VERSION}")).timeout(TIMEOUT).build();
+    let mut result = client.get(url, MAX_BYTES).await;
+    for _ in 1..ATTEMPTS {
+        match &result {
+            Ok(response) if response.status().is_server_error() => {}
+            Err(error) if matches!(error.cause, Cause::Dial { .. } | Cause::Proxy(_) | Cause::Transport(_)) => {}
+            _ => break,
         }
-        let Answer { status, reason, body } = result?;
-        if status == http::StatusCode::OK {
-            return Ok(body);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        result = client.get(url, MAX_BYTES).await;
+    }
+    let response = result.map_err(|error| match error.cause {
+        Cause::Url(_) => anyhow!("the URL passed to filename {:?} is not valid", redact_url(url)),
+        Cause::Dial { address, reason } if reason.contains("refused") => {
+            anyhow!("The connection to the server {address} was refused - did you specify the right host or port?")
         }
-        let code = status.as_u16();
-        return Err(anyhow!("unable to read URL {address:?}, server reported {code} {reason}, status code={code}"));
+        cause => anyhow!("Unable to connect to the server: {cause}"),
+    })?;
+    let (status, code) = (response.status(), response.status().as_u16());
+    if status == http::StatusCode::OK {
+        return Ok(response.into_body().into());
     }
-}
-
-struct Answer {
-    status: http::StatusCode,
-    /// The server's words for its status.
-    reason: String,
-    body: Vec<u8>,
-}
-
-async fn follow(address: &str) -> Result<Answer> {
-    let mut uri: Uri = address.parse().with_context(|| format!("the URL passed to filename {address:?} is not valid"))?;
-    for _ in 0..MAX_REDIRECTS {
-        let response = get(&uri).await?;
-        let status = response.status();
-        let next = response.headers().get(header::LOCATION).and_then(|next| next.to_str().ok()).filter(|_| status.is_redirection());
-        let Some(next) = next else {
-            let own = response.extensions().get::<hyper::ext::ReasonPhrase>();
-            let reason = own.map_or(status.canonical_reason().unwrap_or_default().into(), |own| String::from_utf8_lossy(own.as_bytes()));
-            let reason = reason.into_owned();
-            let body = response.into_body().collect().await.with_context(|| format!("reading {uri}"))?;
-            return Ok(Answer { status, reason, body: body.to_bytes().to_vec() });
-        };
-        uri = resolved(&uri, next).with_context(|| format!("{uri} leads to {next:?}"))?;
-    }
-    Err(anyhow!("Get {address:?}: stopped after {MAX_REDIRECTS} redirects"))
-}
-
-async fn get(uri: &Uri) -> Result<http::Response<Body>> {
-    let host = uri.authority().map(ToString::to_string).unwrap_or_default();
-    let server = format!("{}://{host}", uri.scheme_str().unwrap_or("https")).parse()?;
-    let client = client::through(outbound::Proxy::from_environment(uri), Config::new(server), "kubectl")?;
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let request = Request::get(path).header(header::ACCEPT, "*/*").body(Body::empty())?;
-    client.send(request).await.map_err(|error| {
-        let mut cause: &dyn std::error::Error = &error;
-        while let Some(deeper) = cause.source() {
-            cause = deeper;
-        }
-        if cause.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
-            anyhow!("The connection to the server {host} was refused - did you specify the right host or port?")
-        } else {
-            anyhow!("Unable to connect to the server: {cause}")
-        }
-    })
-}
-
-/// Where a redirect leads: addresses may be whole or only a path.
-fn resolved(from: &Uri, to: &str) -> Result<Uri> {
-    if to.contains("://") {
-        return Ok(to.parse()?);
-    }
-    let scheme = from.scheme_str().unwrap_or("https");
-    if let Some(rest) = to.strip_prefix("//") {
-        return Ok(format!("{scheme}://{rest}").parse()?);
-    }
-    let host = from.authority().map(ToString::to_string).unwrap_or_default();
-    let folder = from.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-    let path = if to.starts_with('/') { to.to_owned() } else { format!("{folder}/{to}") };
-    Ok(format!("{scheme}://{host}{path}").parse()?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn redirects_are_whole_or_relative() {
-        let from: Uri = "https://a.example/x/y.yaml?q=1".parse().unwrap();
-        for (to, wanted) in [
-            ("http://b.example/z", "http://b.example/z"),
-            ("//b.example/z", "https://b.example/z"),
-            ("/z", "https://a.example/z"),
-            ("z?a=b", "https://a.example/x/z?a=b"),
-        ] {
-            assert_eq!(resolved(&from, to).unwrap().to_string(), wanted);
-        }
-    }
+    let phrase = response.extensions().get::<hyper::ext::ReasonPhrase>().map(|phrase| String::from_utf8_lossy(phrase.as_bytes()));
+    let reason = phrase.as_deref().or(status.canonical_reason()).unwrap_or_default();
+    bail!("unable to read URL {:?}, server reported {code} {reason}, status code={code}", redact_url(url))
 }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::loader::{Loader, clean};
 use super::merge::Merge;
-use super::resource::{self, Resource, Style, or};
+use super::resource::{self, Resource, or};
 use super::schema::{OpenApi, Schema};
 use crate::files;
 
@@ -185,15 +185,16 @@ impl Chart {
     fn values(&self, directory: &Path, loader: &Loader<'_>) -> Result<Vec<u8>> {
         let default = directory.join("values.yaml").display().to_string();
         let file = or(&self.values_file, &default);
-        let inline = Value::Object(self.values_inline.clone());
+        let inline = Resource::new(self.values_inline.clone().into());
+        let load = || anyhow::Ok(resource::parse_partial(&loader.read(file)?).with_context(|| file.to_owned())?.pop().unwrap_or_default());
         let (base, overrides) = match self.values_merge {
             _ if self.values_inline.is_empty() => return loader.read(file),
-            ValuesMerge::Replace => return Ok(crate::output::yaml::text(&inline).into()),
-            ValuesMerge::Override => (loader.value(file)?, inline),
-            ValuesMerge::Merge => (inline, loader.value(file)?),
+            ValuesMerge::Replace => return Ok(crate::output::yaml::text(&inline.object).into()),
+            ValuesMerge::Override => (load()?, inline),
+            ValuesMerge::Merge => (inline, load()?),
         };
-        let merge = Merge { style: &Style::default(), openapi: &OpenApi::default() };
-        let merged = merge.value("", Some(base), Some(&overrides).filter(|values| !values.is_null()), Schema::Unknown);
+        let merge = Merge { style: &base.style, openapi: &OpenApi::default() };
+        let merged = merge.value("", Some(base.object), Some(&overrides.object).filter(|values| !values.is_null()), Schema::Unknown);
         Ok(crate::output::yaml::text(&merged.context("could not merge values")?.unwrap_or_default()).into())
     }
 }

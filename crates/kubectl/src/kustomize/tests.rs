@@ -105,7 +105,7 @@ async fn remote_bases_are_fetched_and_confined() {
 async fn helm_gets_merged_values_and_the_namespace() {
     for (mode, values) in [("override", json!({"a": 2, "b": 1})), ("merge", json!({"a": 1, "b": 1})), ("replace", json!({"a": 2}))] {
         let directory = unpack(&format!(
-            "== kustomization.yaml\nnamespace: ns\nresources: [base]\n== base/charts/app/values.yaml\nv: {{a: 1, b: 1}}\n\
+            "== kustomization.yaml\nnamespace: ns\nresources: [base]\n== base/charts/app/values.yaml\nv: {{a: 1, b: 1, blank: }}\n\
              == base/kustomization.yaml\n\
              helmCharts: [{{name: app, releaseName: --flag, includeCRDs: true, valuesMerge: {mode}, valuesInline: {{v: {{a: 2}}}}}}]"
         ));

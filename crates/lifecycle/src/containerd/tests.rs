@@ -65,7 +65,7 @@ fn errors_name_the_file_and_the_cause_but_no_password() {
         ("registries.yaml", "mirrors: {a.example: {rewrite: {a: b}}}", "fork"),
         ("registries.yaml", "configs: {'*': {auth: {password: hunter2}}}", "every registry"),
         ("registries.yaml", "configs: {a.example: {auth: hunter2}}", "a.example.auth"),
-        ("registries.yaml", "configs: {a.example: {auth: {password: \"hunter2}}}", "line"),
+        ("registries.yaml", "configs:\n  a.example: {auth: {password: \"hunter2}}", "line 2"),
         ("registries.yaml", "configs: {a.example: {tls: {ca_file: none.pem}}}", "none.pem"),
         ("registries.yaml", "configs: {a.example: {tls: {key_file: k}}}", "together"),
         ("certs.d/a.example/hosts.toml", "\npassword = hunter2", "line 2"),

@@ -9,7 +9,7 @@ use crate::Test;
 pub const TESTS: &[Test] = &[("kubectl_output::control_characters", control_characters), ("kubectl_output::secret_values", secret_values)];
 
 /// Standard output and error, whatever the exit code.
-fn printed(cluster: &Cluster, arguments: &str) -> Result<String> {
+pub fn printed(cluster: &Cluster, arguments: &str) -> Result<String> {
     let mut command = cluster.oxikube("kubectl");
     let output = command.env("KUBECONFIG", cluster.kubeconfig()).env("HOME", cluster.host.folder()).args(arguments.split(' ')).output()?;
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)

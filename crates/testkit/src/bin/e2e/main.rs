@@ -4,6 +4,7 @@
 //! cluster that is left alone, then more that share one. A lane that is done helps with the host tests.
 
 mod addon_files;
+mod applyset;
 mod at_rest;
 mod autoscaling;
 mod backups;
@@ -178,6 +179,7 @@ fn apart() -> Vec<Test> {
         crds::TESTS,
         addon_files::TESTS,
         kubectl_output::TESTS,
+        applyset::TESTS,
         policies::TESTS,
         operator::TESTS,
         tenants::TESTS,
