@@ -28,6 +28,8 @@ const STREAMS: u32 = 250;
 const CANCELLED_UNSEEN: usize = 1024;
 /// All headers of a request, with its query (upstream: MaxHeaderBytes). Tokens of users in many groups are long, and so are selectors of sets.
 const HEADER_BYTES: u32 = 1 << 20;
+/// How far a response is encoded ahead of the socket, per stream.
+const SEND_BUFFER: usize = 128 << 10;
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -131,6 +133,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
             .timer(TokioTimer::new())
             .max_concurrent_streams(if streams == 0 { STREAMS } else { streams })
             .max_pending_accept_reset_streams(CANCELLED_UNSEEN)
+            .max_send_buf_size(SEND_BUFFER)
             .max_header_list_size(HEADER_BYTES)
             .initial_stream_window_size(256 * 1024)
             .initial_connection_window_size(1024 * 1024)

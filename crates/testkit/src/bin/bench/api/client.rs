@@ -1,12 +1,16 @@
 //! An HTTP/2 client with the flow-control windows of Go's. It decodes nothing, because it shares the CPUs with the servers.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{self, Poll, ready};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
+use tokio::io::{AsyncRead, BufReader, ReadBuf};
 
+const READ_SIZE: usize = 128 << 10;
 pub const JSON: &str = "application/json";
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
@@ -37,6 +41,23 @@ impl Request {
     }
 }
 
+/// Lets the readers of bodies run after each full buffer. Otherwise megabytes queue up, and the client spends its time on cache misses.
+struct Yielding {
+    socket: tokio::net::tcp::OwnedReadHalf,
+    must_yield: bool,
+}
+
+impl AsyncRead for Yielding {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut task::Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+        if std::mem::take(&mut self.must_yield) {
+            ready!(pin!(tokio::task::yield_now()).poll(context));
+        }
+        let polled = Pin::new(&mut self.socket).poll_read(context, buffer);
+        self.must_yield = buffer.remaining() == 0;
+        polled
+    }
+}
+
 /// One connection. Clones share it.
 #[derive(Clone)]
 pub struct Client(h2::client::SendRequest<Bytes>);
@@ -45,7 +66,8 @@ impl Client {
     pub async fn connect(port: u16, tls: Arc<rustls::ClientConfig>) -> Result<Self> {
         let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
         socket.set_nodelay(true)?;
-        let socket = tokio::io::BufReader::with_capacity(128 << 10, socket);
+        let (socket, writer) = socket.into_split();
+        let socket = tokio::io::join(BufReader::with_capacity(READ_SIZE, Yielding { socket, must_yield: false }), writer);
         let stream = tokio_rustls::TlsConnector::from(tls).connect("kubernetes".try_into()?, socket).await?;
         let mut settings = h2::client::Builder::new();
         let (sender, connection) = settings.initial_window_size(4 << 20).initial_connection_window_size(1 << 30).handshake(stream).await?;
@@ -103,11 +125,12 @@ impl Body {
         Ok(all)
     }
 
-    /// Reads `count` watch events, which are lines or length-prefixed messages, and returns the last one.
-    pub async fn events(&mut self, count: usize, media: &str) -> Result<Vec<u8>> {
+    /// Reads up to `count` watch events, which are lines or length-prefixed messages. Returns how many came, and the last one if all did.
+    pub async fn events(&mut self, count: usize, media: &str) -> Result<(usize, Vec<u8>)> {
         let (mut seen, mut last, mut prefix, mut left) = (0, Vec::new(), Vec::new(), 0);
-        while seen < count {
-            let chunk = self.next().await?.with_context(|| format!("the watch ended after {seen} of {count} events"))?;
+        while seen < count
+            && let Some(chunk) = self.next().await?
+        {
             let mut rest = &chunk[..];
             while !rest.is_empty() && seen < count {
                 if media == PROTOBUF && left == 0 {
@@ -129,6 +152,6 @@ impl Body {
                 (rest, left, seen) = (after, left.saturating_sub(part.len()), seen + usize::from(end.is_some()));
             }
         }
-        Ok(last)
+        Ok((seen, last))
     }
 }

@@ -30,7 +30,7 @@ pub async fn timed(servers: &Servers, work: impl Future<Output = Result<usize>>)
 }
 
 /// Runs `operation` with consecutive numbers for as long as `more` allows, and returns their count.
-async fn concurrently(
+pub async fn concurrently(
     servers: &Servers,
     workers: usize,
     more: impl Fn(usize) -> bool,

@@ -1,5 +1,6 @@
 //! Gets, lists and watches. Responses are checked outside the timed turns.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
@@ -8,7 +9,7 @@ use prost::Message;
 use serde_json::json;
 
 use super::client::{Client, JSON, PROTOBUF, Request};
-use super::measure::{Sides, TURNS, WORKERS, repeat, send_all, timed};
+use super::measure::{Sample, Sides, TURNS, WORKERS, concurrently, repeat, send_all, timed};
 use super::servers::Servers;
 use super::{MEDIA, PODS, WIDGETS, objects};
 
@@ -22,6 +23,11 @@ const UPDATES: usize = 200;
 
 fn contains(bytes: &[u8], text: &str) -> bool {
     memchr::memmem::find(bytes, text.as_bytes()).is_some()
+}
+
+/// From the start of a JSON response.
+fn string_field(start: &[u8], name: &str) -> Option<String> {
+    String::from_utf8_lossy(start).split('"').skip_while(|word| *word != name).nth(2).map(str::to_owned)
 }
 
 /// A protobuf envelope, list or object: each has its metadata in field 1 and its content in field 2.
@@ -89,7 +95,7 @@ async fn pages(client: &Client, count: usize) -> Result<()> {
     for _ in 0..count.div_ceil(PAGE) {
         let path = format!("{PODS}?limit={PAGE}&continue={}", token.context("a page is missing")?);
         let start = client.drain(&Request::get(path, TABLE)).await?;
-        token = String::from_utf8_lossy(&start).split('"').skip_while(|word| *word != "continue").nth(2).map(str::to_owned);
+        token = string_field(&start, "continue");
     }
     ensure!(token.is_none(), "the list has too many pages");
     Ok(())
@@ -99,7 +105,7 @@ pub async fn streaming_lists(sides: &Sides, count: usize, turns: usize) -> Resul
     let path = format!("{PODS}?watch=true&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan");
     for (name, media) in MEDIA {
         let list = async |client: &Client, _| {
-            let last = client.open(&Request::get(&path, media)).await?.events(count + 1, media).await?;
+            let (_, last) = client.open(&Request::get(&path, media)).await?.events(count + 1, media).await?;
             contains(&last, "k8s.io/initial-events-end").then_some(()).context("no bookmark follows the initial events")
         };
         sides.compare(&format!("streaming list, {name}"), 8.0, turns, async |servers, _| repeat(servers, LISTERS, &list).await).await?;
@@ -119,27 +125,43 @@ pub async fn gets(sides: &Sides, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// From the first patch until every watcher has every event. Each watcher has its own connection.
 pub async fn watches(sides: &Sides) -> Result<()> {
     for (name, media) in MEDIA {
-        let turn = async |servers: &Servers, turn: usize| {
-            let list = servers.clients[0].json(&format!("{PODS}?limit=1")).await?;
-            let version = list["metadata"]["resourceVersion"].as_str().context("a list has no resourceVersion")?;
-            let watch = Request::get(format!("{PODS}?watch=true&resourceVersion={version}"), media);
-            let mut watchers = try_join_all((0..WATCHERS).map(async |number| servers.connect(number).await?.open(&watch).await)).await?;
-            let mark = format!("{name}-{turn}");
-            let patch = json!({"metadata": {"annotations": {"turn": mark}}});
-            let patch = |number| Request::patch(format!("{PODS}/{}", objects::name(number)), "application/merge-patch+json", &patch);
-            let patches: Vec<_> = (0..UPDATES).map(patch).collect();
-            let deliver = async {
-                let events = try_join_all(watchers.iter_mut().map(|watcher| watcher.events(UPDATES, media)));
-                let (_, last) = try_join(send_all(servers, WORKERS, &patches), events).await?;
-                ensure!(last.iter().all(|event| contains(event, "MODIFIED") && contains(event, &mark)), "a watcher got a wrong event");
-                Ok(WATCHERS * UPDATES)
-            };
-            timed(servers, deliver).await
-        };
+        let turn = async |servers: &Servers, turn: usize| fan_out(servers, media, &format!("{name}-{turn}")).await;
         sides.compare(&format!("events to {WATCHERS} watchers, {name}"), 8.0, TURNS, turn).await?;
     }
     Ok(())
+}
+
+/// From the first patch until every watcher has every event. Each watcher has its own connection.
+async fn fan_out(servers: &Servers, media: &'static str, mark: &str) -> Result<Sample> {
+    let version_of = async |client: &Client, request: &Request| {
+        anyhow::Ok(string_field(&client.drain(request).await?, "resourceVersion").context("no resourceVersion")?.parse::<u64>()?)
+    };
+    let watch =
+        async |client: &Client, from: u64| client.open(&Request::get(format!("{PODS}?watch=true&resourceVersion={from}"), media)).await;
+    let first = version_of(&servers.clients[0], &Request::get(format!("{PODS}?limit=1"), JSON)).await?;
+    let clients = try_join_all((0..WATCHERS).map(|number| servers.connect(number))).await?;
+    let mut watchers = try_join_all(clients.iter().map(|client| watch(client, first))).await?;
+    let (patch, versions) = (json!({"metadata": {"annotations": {"turn": mark}}}), RefCell::new(vec![first]));
+    let update = async |client: &Client, at| {
+        let request = Request::patch(format!("{PODS}/{}", objects::name(at)), "application/merge-patch+json", &patch);
+        version_of(client, &request).await.map(|version| versions.borrow_mut().push(version))
+    };
+    // Upstream ends the watches that fall behind. They resume, as informers do.
+    let finish = async |(client, (mut seen, mut last)): (&Client, (usize, Vec<u8>))| {
+        while seen < UPDATES {
+            let from = versions.borrow()[seen];
+            let more = watch(client, from).await?.events(UPDATES - seen, media).await?;
+            (seen, last) = (seen + more.0, more.1);
+        }
+        (contains(&last, "MODIFIED") && contains(&last, mark)).then_some(()).context("a watcher got a wrong event")
+    };
+    let deliver = async {
+        let events = try_join_all(watchers.iter_mut().map(|watcher| watcher.events(UPDATES, media)));
+        let (_, received) = try_join(concurrently(servers, WORKERS, |at| at < UPDATES, update), events).await?;
+        versions.borrow_mut().sort_unstable();
+        try_join_all(clients.iter().zip(received).map(finish)).await.map(|_| WATCHERS * UPDATES)
+    };
+    timed(servers, deliver).await
 }
