@@ -88,6 +88,9 @@ pub fn boolean(text: &str) -> Option<bool> {
 
 /// As a node declares it in its status.
 pub const RESTARTS_ALL: &str = "RestartAllContainersOnContainerExits";
+pub const RESIZES_INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
+/// Our kubelet's `status.declaredFeatures`, which must be sorted.
+pub const DECLARED: [&str; 3] = ["InPlacePodLevelResourcesVerticalScaling", RESIZES_INIT_CONTAINERS, RESTARTS_ALL];
 
 /// What a node must have declared to be given such a pod.
 pub fn needed_of_node(spec: &crate::core::v1::PodSpec) -> Vec<&'static str> {

@@ -1,6 +1,8 @@
 //! What objects count for in a ResourceQuota: for admission, which charges them, and for the controller, which sums them up. Pure.
 //! Upstream: pkg/quota/v1/evaluator/core, staging/src/k8s.io/apiserver/pkg/quota/v1.
 
+pub mod devices;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
@@ -131,6 +133,14 @@ pub fn pod(pod: &Pod, now: jiff::Timestamp) -> Usage {
     for (name, amount) in pod_limits(spec) {
         // Overhead is no limit by itself (`PodLimits` in component-helpers/resource).
         usage.insert(format!("limits.{name}"), overhead.get(&name).map_or(amount, |more| amount + *more));
+    }
+    // Until the kubelet has shrunk a pod, it still uses its previous size.
+    if let Some(actual) = pod.status.as_ref().and_then(|status| status.resources.as_ref()) {
+        for (prefix, list) in [("", &actual.requests), ("requests.", &actual.requests), ("limits.", &actual.limits)] {
+            for (name, amount) in amounts(list.as_ref()) {
+                usage.entry(format!("{prefix}{name}")).and_modify(|charged| *charged = amount.max(*charged));
+            }
+        }
     }
     usage
 }

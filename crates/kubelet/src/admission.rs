@@ -68,7 +68,7 @@ fn shortages(pod: &Pod, others: &[&Pod], allocatable: &BTreeMap<String, Quantity
     let is_counted = |name: &String| !name.contains('/') || allocatable.contains_key(name) && !crate::claims::stands_for(pod, name);
     all.extend(names(pod).into_iter().filter(is_counted).map(|name| Shortage {
         wanted: pod_request_milli(pod, &name),
-        used: others.iter().map(|other| pod_request_milli(other, &name)).sum(),
+        used: others.iter().filter(|other| !crate::claims::stands_for(other, &name)).map(|other| pod_request_milli(other, &name)).sum(),
         capacity: millis(allocatable.get(&name)),
         name,
     }));
@@ -117,7 +117,8 @@ pub fn resize(pod: &Pod, others: &[&Pod], allocatable: &BTreeMap<String, Quantit
 
 fn names(pod: &Pod) -> BTreeSet<String> {
     let containers = crate::pod::init_containers(pod).iter().chain(regular_containers(pod));
-    containers.filter_map(|container| container.resources.as_ref()?.requests.as_ref()).flat_map(|list| list.keys().cloned()).collect()
+    let all = containers.filter_map(|container| container.resources.as_ref()).chain(&spec(pod).resources);
+    all.filter_map(|resources| resources.requests.as_ref()).flat_map(|list| list.keys().cloned()).collect()
 }
 
 fn host_ports(pod: &Pod) -> BTreeSet<(i32, String, String)> {

@@ -11,6 +11,7 @@ use api::Quantity;
 use api::core::v1::Pod;
 use host::cgroups::{Hierarchies, Limits, Usage, Version};
 use host::systemd::Systemd;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::Notify;
 
 use crate::metrics::{Metrics, Work};
@@ -18,6 +19,8 @@ use crate::options::{ConfigError, CpuPolicy, Enforced, Settings, SwapBehavior};
 use crate::pod::resources::{self, Rules, qos};
 use crate::pod::uid;
 use crate::run_blocking;
+
+const KILL_ATTEMPTS: usize = 20;
 
 /// Who makes groups, which decides what they are called. Runtime and kubelet must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -269,6 +272,13 @@ impl Cgroups {
             if shared.driver == Driver::Systemd && shared.groups.exists(&path) {
                 shared.systemd.stop(unit(&path))?;
             }
+            // A kubelet or runtime that dies during a container's start leaves `runc init` behind.
+            for _ in 0..KILL_ATTEMPTS {
+                match shared.groups.remove(&path) {
+                    Err(_) if kill_leftovers(&path) => std::thread::sleep(std::time::Duration::from_millis(100)),
+                    result => return result,
+                }
+            }
             shared.groups.remove(&path)
         })
         .await
@@ -281,6 +291,12 @@ impl Cgroups {
         self.1.operation(Work::Cgroups, operation, start.elapsed());
         done
     }
+}
+
+/// Returns whether the pod's cgroup had any processes.
+fn kill_leftovers(pod: &str) -> bool {
+    let pids = crate::server::counters::Groups::default().pids(pod).into_iter().filter_map(Pid::from_raw);
+    pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count() > 0
 }
 
 /// The name of the slice that stands at a path.

@@ -1,32 +1,32 @@
 //! Devices that a pod's claims have: their drivers prepare them before the pod starts, and put them away when the last pod of the node with such a claim
 //! has ended (pkg/kubelet/cm/dra). What was prepared lies in the pod's folder, so a new kubelet knows it too.
 
+mod drivers;
+mod health;
+pub mod slices;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use api::core::v1::{Container, Pod, PodExtendedResourceClaimStatus, PodResourceClaim};
 use api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
 use client::Api;
 use container_api::cri as pb;
-use parking_lot::{Mutex, RwLock};
-use plugins::dra::dra_plugin_client::DraPluginClient;
-use plugins::dra::{Claim, NodePrepareResourcesRequest, NodeUnprepareResourcesRequest};
+use parking_lot::Mutex;
+use plugins::dra::{
+    Claim, NodePrepareResourcesRequest, NodePrepareResourcesResponse, NodeUnprepareResourcesRequest, NodeUnprepareResourcesResponse,
+};
 use plugins::podresources::{CdiDevice, ClaimResource, DynamicResource};
 use serde::{Deserialize, Serialize};
-use tonic::transport::Channel;
 
 use crate::context::Context;
-use crate::csi::driver::call;
 use crate::locks::NamedLocks;
 use crate::objects::api_text;
 use crate::paths;
 use crate::pod::{namespace, uid};
 use crate::run_blocking;
-use crate::runtime::cri::channel;
 
 const FILE: &str = "claims.json";
-/// What a driver says it speaks, in its registration.
-const SERVICE: &str = "v1.DRAPlugin";
 
 /// A claim that drivers have prepared for a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +58,15 @@ struct PreparedDevice {
     name: String,
 }
 
+impl PreparedDevice {
+    /// An empty request stands for the whole claim.
+    fn serves(&self, request: &str) -> bool {
+        request.is_empty() || self.requests.is_empty() || self.requests.iter().any(|name| name.split('/').next() == Some(request))
+    }
+}
+
 pub struct Claims {
-    drivers: RwLock<HashMap<String, DraPluginClient<Channel>>>,
+    pub drivers: drivers::Drivers,
     /// By pod UID: the claims that drivers may have prepared, and must therefore unprepare.
     prepared: Mutex<HashMap<String, Vec<Prepared>>>,
     /// The pods for which every driver reported success. Not checkpointed, because devices do not stay prepared across a reboot.
@@ -77,7 +84,7 @@ impl Claims {
             Some((entry.file_name().to_string_lossy().into_owned(), prepared))
         });
         Self {
-            drivers: RwLock::default(),
+            drivers: drivers::Drivers::default(),
             prepared: Mutex::new(prepared.collect()),
             confirmed: Mutex::default(),
             locks: NamedLocks::default(),
@@ -85,7 +92,7 @@ impl Claims {
     }
 
     /// Locks in a fixed order, to avoid deadlocks.
-    async fn lock(&self, claims: &[Prepared]) -> Vec<tokio::sync::OwnedMutexGuard<()>> {
+    async fn lock(&self, claims: &[Prepared]) -> Vec<tokio::sync::OwnedRwLockWriteGuard<()>> {
         let uids: BTreeSet<&str> = claims.iter().map(|claim| claim.uid.as_str()).collect();
         let mut held = Vec::new();
         for uid in uids {
@@ -94,31 +101,29 @@ impl Claims {
         held
     }
 
-    fn driver(&self, name: &str) -> Result<DraPluginClient<Channel>, String> {
-        self.drivers.read().get(name).cloned().ok_or_else(|| format!("DRA driver {name} is not registered"))
+    /// Whether drivers may still hold devices for the pod.
+    pub fn needs_unprepare(&self, pod_uid: &str) -> bool {
+        self.prepared.lock().contains_key(pod_uid)
+    }
+
+    /// After a force deletion, a recreated claim can be allocated the devices that its predecessor still uses.
+    fn check_predecessor(&self, pod_uid: &str, new: &Prepared) -> Result<(), String> {
+        let all = self.prepared.lock();
+        let mut others = all.iter().filter(|(other, _)| *other != pod_uid).flat_map(|(_, claims)| claims);
+        match others.find(|old| old.namespace == new.namespace && old.claim == new.claim && old.uid != new.uid) {
+            Some(old) => Err(format!("old ResourceClaim with same name {} and different UID {} still exists", old.claim, old.uid)),
+            None => Ok(()),
+        }
     }
 }
 
-pub fn register(context: &Context, name: &str, versions: &[String], socket: PathBuf) -> Result<(), String> {
-    if !versions.iter().any(|version| version == SERVICE) {
-        return Err(format!("DRA driver {name}: none of the gRPC services {versions:?} is supported, which {SERVICE} is"));
+/// The name of the ResourceClaim; `None` if the pod's status says that it needs none.
+fn name_of(pod: &Pod, wanted: &PodResourceClaim) -> Result<Option<String>, String> {
+    if wanted.resource_claim_name.is_some() {
+        return Ok(wanted.resource_claim_name.clone());
     }
-    context.claims.drivers.write().insert(name.to_owned(), DraPluginClient::new(channel(socket)));
-    tracing::info!(driver = name, "registered a DRA driver");
-    Ok(())
-}
-
-pub fn deregister(context: &Context, name: &str) {
-    context.claims.drivers.write().remove(name);
-}
-
-/// The name of the claim that the pod means.
-fn name_of<'p>(pod: &'p Pod, wanted: &'p PodResourceClaim) -> Option<&'p str> {
-    let made = || {
-        let mut statuses = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
-        statuses.find(|status| status.name == wanted.name)?.resource_claim_name.as_deref()
-    };
-    wanted.resource_claim_name.as_deref().or_else(made)
+    let status = crate::pod::api_status(pod).resource_claim_statuses.iter().flatten().find(|status| status.name == wanted.name);
+    Ok(status.ok_or_else(|| format!("pod claim {:?}: ResourceClaim not created yet", wanted.name))?.resource_claim_name.clone())
 }
 
 /// The drivers of the claim's devices, if the pod may use them.
@@ -153,9 +158,8 @@ pub fn stands_for(pod: &Pod, resource: &str) -> bool {
 
 /// All claims of the pod, still without devices.
 fn wanted(pod: &Pod) -> Result<Vec<Prepared>, String> {
-    let named = crate::pod::spec(pod).resource_claims.iter().flatten().map(|wanted| {
-        let claim = name_of(pod, wanted).ok_or_else(|| format!("pod claim {:?}: ResourceClaim not created yet", wanted.name))?;
-        Ok(Prepared { name: wanted.name.clone(), claim: claim.to_owned(), ..Prepared::default() })
+    let named = crate::pod::spec(pod).resource_claims.iter().flatten().filter_map(|wanted| {
+        Some(name_of(pod, wanted).transpose()?.map(|claim| Prepared { name: wanted.name.clone(), claim, ..Prepared::default() }))
     });
     let own = for_resources(pod).map(|shown| {
         let of_containers = shown.request_mappings.iter().map(|one| (one.container_name.clone(), one.request_name.clone())).collect();
@@ -184,10 +188,12 @@ pub async fn prepare(context: &Context, pod: &Pod, has_sandbox: bool) -> Result<
         wanted.drivers.iter().for_each(|driver| by_driver.entry(driver.clone()).or_default().push(place));
         wanted.namespace = namespace(pod).to_owned();
         wanted.uid = claim.metadata.uid.unwrap_or_default();
+        context.claims.check_predecessor(uid(pod), wanted)?;
     }
     // Before the checkpoint, so that deleting the pod does not wait for a driver that was never called.
-    by_driver.keys().try_for_each(|driver| context.claims.driver(driver).map(drop))?;
+    by_driver.keys().try_for_each(|driver| context.claims.drivers.get(driver)?.check_connected())?;
     let _held = context.claims.lock(&prepared).await;
+    let _shield = context.shields.raise(uid(pod)).await;
     // First the file: what is half done must be undone too.
     save(context, pod, &prepared).await?;
     for (driver, places) in by_driver {
@@ -200,13 +206,17 @@ pub async fn prepare(context: &Context, pod: &Pod, has_sandbox: bool) -> Result<
 
 /// Calls one driver for the claims at the indexes `places`, and adds its devices to them.
 async fn prepare_with(context: &Context, driver: &str, places: Vec<usize>, prepared: &mut [Prepared]) -> Result<(), String> {
-    let claims = places.iter().map(|place| message(&prepared[*place])).collect();
-    let answer = call(context.claims.driver(driver)?.node_prepare_resources(NodePrepareResourcesRequest { claims })).await;
-    let mut answer = answer.map_err(|cause| format!("NodePrepareResources of {driver}: {cause}"))?.claims;
+    // A pod can reference one claim under several names.
+    let unique: BTreeMap<_, _> = places.iter().map(|place| (prepared[*place].uid.clone(), message(&prepared[*place]))).collect();
+    let request = NodePrepareResourcesRequest { claims: unique.into_values().collect() };
+    let response: NodePrepareResourcesResponse = context.claims.drivers.get(driver)?.call("NodePrepareResources", request).await?;
     for place in places {
         let claim = &mut prepared[place];
-        let of_claim =
-            answer.remove(&claim.uid).ok_or_else(|| format!("NodePrepareResources of {driver} left out claim {}", claim.claim))?;
+        let of_claim = response
+            .claims
+            .get(&claim.uid)
+            .cloned()
+            .ok_or_else(|| format!("NodePrepareResources of {driver} left out claim {}", claim.claim))?;
         if !of_claim.error.is_empty() {
             return Err(format!("NodePrepareResources of {driver} failed for claim {}: {}", claim.claim, of_claim.error));
         }
@@ -244,23 +254,20 @@ fn devices_of(container: &Container, prepared: &[Prepared]) -> BTreeSet<String> 
 
 /// The claims that the container names or has by its extended resources, each with a device of what is the container's.
 fn used_by<'p>(container: &Container, prepared: &'p [Prepared]) -> impl Iterator<Item = (&'p Prepared, &'p PreparedDevice)> {
-    let mut found = Vec::new();
-    for wanted in container.resources.iter().flat_map(|resources| resources.claims.iter().flatten()) {
-        let request = wanted.request.as_deref().unwrap_or_default();
-        let is_meant = |requests: &[String]| {
-            let is = |name: &String| name == request || name.split_once('/').is_some_and(|(name, _)| name == request);
-            request.is_empty() || requests.is_empty() || requests.iter().any(is)
-        };
-        let claims = prepared.iter().filter(|claim| claim.name == wanted.name);
-        let devices = claims.flat_map(|claim| claim.devices.iter().map(move |device| (claim, device)));
-        found.extend(devices.filter(|(_, device)| is_meant(&device.requests)));
-    }
+    let references = container.resources.iter().flat_map(|resources| resources.claims.iter().flatten());
+    let mut found: Vec<_> = references.flat_map(|reference| referenced_by(reference, prepared)).collect();
     for claim in prepared {
         let own = claim.of_containers.iter().filter(|(name, _)| *name == container.name).map(|(_, request)| request);
-        let is_own = |device: &&PreparedDevice| own.clone().any(|request| device.requests.contains(request));
+        let is_own = |device: &&PreparedDevice| own.clone().any(|request| device.serves(request));
         found.extend(claim.devices.iter().filter(is_own).map(|device| (claim, device)));
     }
     found.into_iter()
+}
+
+fn referenced_by<'p>(reference: &api::core::v1::ResourceClaim, prepared: &'p [Prepared]) -> Vec<(&'p Prepared, &'p PreparedDevice)> {
+    let claims = prepared.iter().filter(|claim| claim.name == reference.name);
+    let devices = claims.flat_map(|claim| claim.devices.iter().map(move |device| (claim, device)));
+    devices.filter(|(_, device)| device.serves(reference.request.as_deref().unwrap_or_default())).collect()
 }
 
 /// For monitors of the node.
@@ -300,8 +307,10 @@ pub async fn unprepare(context: &Context, pod_uid: &str) -> Result<(), String> {
         };
         for driver in claim.drivers.iter().filter(|_| !is_shared) {
             let request = NodeUnprepareResourcesRequest { claims: vec![message(&claim)] };
-            let mut answer = call(context.claims.driver(driver)?.node_unprepare_resources(request)).await?.claims;
-            if let Some(error) = answer.remove(&claim.uid).map(|answer| answer.error).filter(|error| !error.is_empty()) {
+            let response: NodeUnprepareResourcesResponse =
+                context.claims.drivers.get(driver)?.call("NodeUnprepareResources", request).await?;
+            let error = response.claims.get(&claim.uid).map_or("it is missing from the response", |result| &result.error);
+            if !error.is_empty() {
                 return Err(format!("NodeUnprepareResources of {driver} failed for claim {}: {error}", claim.claim));
             }
         }
@@ -363,5 +372,14 @@ mod tests {
         check(json!({"allocation": allocation, "reservedFor": user("other")}), false);
         check(json!({"allocation": allocation, "reservedFor": [{"resource": "podgroups", "name": "g", "uid": "of-g"}]}), true);
         check(json!({"reservedFor": user("u")}), false);
+    }
+
+    #[test]
+    fn a_recreated_claim_waits_for_its_predecessor() {
+        let claims = Claims::load(tempfile::tempdir().unwrap().path());
+        let claim = |uid: &str| Prepared { claim: "gpu".into(), uid: uid.into(), ..Prepared::default() };
+        claims.prepared.lock().insert("deleted".into(), vec![claim("old")]);
+        assert!(claims.check_predecessor("pod", &claim("old")).is_ok());
+        assert!(claims.check_predecessor("pod", &claim("new")).unwrap_err().contains("different UID old"));
     }
 }

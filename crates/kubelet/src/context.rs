@@ -62,6 +62,7 @@ pub struct Context {
     pub going_down: AtomicBool,
     /// Pod workers are paused while this is not zero (`stop::pause`).
     pub pauses: tokio::sync::watch::Sender<usize>,
+    pub shields: crate::shield::Shields,
     pub image_use: Mutex<crate::gc::ImageUse>,
     /// Probe attempts by their labels in `/metrics/probes`.
     pub probe_totals: Mutex<HashMap<base::scrape::Labels, u64>>,

@@ -130,6 +130,7 @@ impl Kubelet {
             pressure: RwLock::default(),
             going_down: AtomicBool::new(false),
             pauses: watch::Sender::new(0),
+            shields: Default::default(),
             image_use: parking_lot::Mutex::default(),
             probe_totals: parking_lot::Mutex::default(),
             settings,
@@ -204,6 +205,8 @@ impl Kubelet {
         tasks.spawn_restarting("pod-resources", move || crate::devices::tell(told.clone()));
         let finding = context.clone();
         tasks.spawn_restarting("plugin-registry", move || crate::registry::run(finding.clone()));
+        let shared = context.clone();
+        tasks.spawn_restarting("resource-slices", move || crate::claims::slices::run(shared.clone()));
         let counting = context.clone();
         tasks.spawn_restarting("csi-limits", move || crate::csi::driver::renew_limits(counting.clone()));
         if let Some(kubeconfig) = self.kubeconfig.filter(|_| context.settings.config.rotate_certificates) {

@@ -40,6 +40,7 @@ pub mod rotation;
 pub mod runtime;
 pub mod server;
 pub mod serving;
+pub mod shield;
 pub mod shutdown;
 pub mod source;
 pub mod status_manager;

@@ -85,6 +85,7 @@ struct Seen {
     /// Calls to the runtime that failed, by labels.
     failed: BTreeMap<Labels, u64>,
     evictions: BTreeMap<Labels, u64>,
+    terminations: BTreeMap<Labels, u64>,
     /// Nothing is said of a certificate that others renew.
     renewals: [Option<Renewals>; 2],
 }
@@ -113,6 +114,11 @@ impl Metrics {
         let status = if is_done { "success" } else { "fail-unknown" };
         let labels = labels(&[("migrated", "false"), ("operation_name", "volume_mount"), ("status", status), ("volume_plugin", plugin)]);
         self.add(Work::Storage, labels, took);
+    }
+
+    pub fn terminated(&self, container_type: &str, exit_code: i32, reason: &str) {
+        let labels = labels(&[("container_type", container_type), ("exit_code", &exit_code.to_string()), ("reason", reason)]);
+        *self.0.lock().terminations.entry(labels).or_default() += 1;
     }
 
     pub fn evicted(&self, signal: &str) {
@@ -146,6 +152,8 @@ impl Metrics {
         counter("kubelet_runtime_operations_errors_total", "Cumulative number of runtime operation errors", failed, out);
         let evictions = seen.evictions.iter().map(|(labels, count)| (labels, *count));
         counter("kubelet_evictions", "Cumulative number of pod evictions by eviction signal", evictions, out);
+        let terminations = seen.terminations.iter().map(|(labels, count)| (labels, *count));
+        counter("kubelet_terminated_containers_total", "Cumulative number of container terminations", terminations, out);
         for (renewals, (ttl, errors)) in seen.renewals.iter().zip(RENEWED) {
             let Some(Renewals { ends, failed }) = renewals else { continue };
             let left = ends.map_or(f64::INFINITY, |at| (at.as_second() - base::clock::now().as_second()) as f64);

@@ -130,8 +130,19 @@ impl Pods {
                         }
                     }
                     self.find_orphans().await;
+                    self.refresh_device_health();
                     resizes::settle(&self.context, &self.workers);
                 }
+            }
+        }
+    }
+
+    fn refresh_device_health(&self) {
+        let (claims, devices) = (&self.context.claims, &self.context.devices);
+        let (of_claims, of_plugins) = (claims.drivers.take_health_change(), devices.take_health_change());
+        for (uid, shared) in self.workers.0.lock().iter() {
+            if of_claims && claims.needs_unprepare(uid) || of_plugins && devices.is_used_by(uid) {
+                shared.wake();
             }
         }
     }
@@ -198,9 +209,10 @@ impl Pods {
         let node = self.context.node.get(None, &self.context.settings.node_name);
         let machine = self.context.machine.read().clone();
         let protections = Protections { apparmor: machine.apparmor, unsafe_sysctls: &self.context.settings.config.allowed_unsafe_sysctls };
-        match admission::admit(pod, &others, node.as_deref(), &machine.allocatable, &protections) {
+        let allocatable = crate::node::patch::allocatable(machine.allocatable, node.as_ref().and_then(|node| node.status.as_ref()));
+        match admission::admit(pod, &others, node.as_deref(), &allocatable, &protections) {
             Err(verdict) if verdict.reason.starts_with(admission::NO_ROOM) && is_critical(pod) => {
-                self.make_room(pod, &others, &machine.allocatable)?;
+                self.make_room(pod, &others, &allocatable)?;
                 Ok(false)
             }
             verdict => verdict.map(|()| true),

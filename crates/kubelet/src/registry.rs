@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::csi::driver;
+use crate::devices;
 use crate::run_blocking;
 use crate::runtime::cri::{RpcError, channel};
-use crate::{claims, devices};
 
 /// The folder is listed so often.
 const POLL: Duration = Duration::from_secs(1);
@@ -29,6 +29,15 @@ type Socket = (PathBuf, u64, i64);
 enum Known {
     Registered { kind: String, name: String },
     Failed { again: Instant, delay: Duration },
+}
+
+impl Known {
+    fn csi_driver(&self) -> Option<&str> {
+        match self {
+            Self::Registered { kind, name } if kind == "CSIPlugin" => Some(name),
+            _ => None,
+        }
+    }
 }
 
 /// Runs until the process stops.
@@ -54,13 +63,8 @@ pub async fn run(context: Arc<Context>) {
         };
         let gone: Vec<Socket> = known.keys().filter(|socket| !sockets.contains(*socket)).cloned().collect();
         for socket in gone {
-            if let Some(Known::Registered { kind, name }) = known.remove(&socket) {
-                // Its successor is taken in below, and changes what is said of it.
-                let replaced = sockets.iter().any(|(path, ..)| *path == socket.0);
-                if !replaced {
-                    deregister(&context, &kind, &name).await;
-                }
-            }
+            let is_replaced = sockets.iter().any(|(path, ..)| *path == socket.0);
+            deregister(&context, &mut known, &socket, is_replaced).await;
         }
         for socket in sockets {
             let last = match known.get(&socket) {
@@ -109,7 +113,7 @@ async fn register(context: &Arc<Context>, socket: &Path) -> Result<PluginInfo, S
     let endpoint = if info.endpoint.is_empty() { socket.to_owned() } else { PathBuf::from(&info.endpoint) };
     let taken = match info.r#type.as_str() {
         "CSIPlugin" => driver::register(context, &info.name, &info.supported_versions, endpoint).await,
-        "DRAPlugin" => claims::register(context, &info.name, &info.supported_versions, endpoint),
+        "DRAPlugin" => context.claims.drivers.register(&context.tasks, &info, socket, endpoint),
         "DevicePlugin" => devices::register(context, &info.name, endpoint, None),
         other => Err(format!("no handler registered for plugin type: {other} at socket {}", socket.display())),
     };
@@ -118,16 +122,16 @@ async fn register(context: &Arc<Context>, socket: &Path) -> Result<PluginInfo, S
     taken.map(|()| info)
 }
 
-async fn deregister(context: &Context, kind: &str, name: &str) {
-    let done = match kind {
-        "CSIPlugin" => driver::deregister(context, name).await,
-        "DRAPlugin" => {
-            claims::deregister(context, name);
-            Ok(())
-        }
-        _ => Ok(()),
-    };
-    if let Err(cause) = done {
+/// Handles a socket that is gone. Device plugins need nothing: the end of their stream deregisters them.
+async fn deregister(context: &Context, known: &mut HashMap<Socket, Known>, socket: &Socket, is_replaced: bool) {
+    context.claims.drivers.deregister(&socket.0);
+    let Some(name) = known.remove(socket).and_then(|plugin| plugin.csi_driver().map(str::to_owned)) else { return };
+    // Other instances of the driver register again, so that calls go to one that still exists.
+    let others = known.extract_if(|(path, ..), plugin| plugin.csi_driver() == Some(&name) && path.exists()).count();
+    if others == 0
+        && !is_replaced
+        && let Err(cause) = driver::deregister(context, &name).await
+    {
         tracing::warn!(plugin = name, cause, "cannot remove a deregistered plugin from the API");
     }
 }

@@ -26,7 +26,7 @@ pub fn settle(context: &Context, workers: &Workers) {
             desired.asked.filter(|_| stays).map(|asked| (shared, asked))
         })
         .collect();
-    asking.sort_by_key(|(shared, asked)| rank(&shared.pod(), asked));
+    asking.sort_by_key(|(shared, asked)| (rank(&shared.pod(), asked), shared.desired().asked_at));
     for (shared, asked) in asking {
         let active = workers.active(&context.statuses);
         let others: Vec<&Pod> = active.iter().map(|other| &**other).filter(|other| uid(other) != uid(&asked)).collect();

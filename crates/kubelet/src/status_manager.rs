@@ -11,6 +11,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 
+use crate::locks::NamedLocks;
 use crate::objects::has_reason;
 use crate::pod::{self, status::is_own};
 
@@ -29,11 +30,13 @@ pub struct StatusManager {
     pods: Informer<Pod>,
     entries: Arc<Mutex<HashMap<String, Entry>>>,
     queue: Arc<WorkQueue<String>>,
+    /// By pod UID: an older status must not overtake the final one.
+    writing: Arc<NamedLocks>,
 }
 
 impl StatusManager {
     pub fn new(client: Client, pods: Informer<Pod>) -> Self {
-        Self { client, pods, entries: Arc::default(), queue: Arc::new(WorkQueue::new()) }
+        Self { client, pods, entries: Arc::default(), queue: Arc::new(WorkQueue::new()), writing: Arc::default() }
     }
 
     pub fn start(&self, tasks: &base::Tasks) {
@@ -84,6 +87,13 @@ impl StatusManager {
         self.entries.lock().get(uid).map(|entry| entry.status.clone())
     }
 
+    /// Whether the API may show a running pod that this process has not reported on yet.
+    pub fn has_stale(&self) -> bool {
+        let is_reported = |pod: &Pod| self.entries.lock().get(pod::uid(pod)).is_some_and(|entry| entry.sent.is_some());
+        let is_running = |pod: &Pod| pod::api_status(pod).phase.as_deref() == Some("Running") && !pod::is_mirror(pod);
+        !self.pods.is_synced() || self.pods.list().iter().any(|pod| is_running(pod) && !is_reported(pod))
+    }
+
     pub fn forget(&self, uid: &str) {
         self.entries.lock().remove(uid);
     }
@@ -107,10 +117,11 @@ impl StatusManager {
 
     /// Writes the pod's status now, if it has to be.
     pub async fn write(&self, uid: &str) -> Result<(), kube::Error> {
-        let (target, status) = {
+        let _held = self.writing.lock(uid).await;
+        let (target, status, sent) = {
             let entries = self.entries.lock();
             let Some(entry) = entries.get(uid) else { return Ok(()) };
-            (entry.pod.clone(), entry.status.clone())
+            (entry.pod.clone(), entry.status.clone(), entry.sent.clone())
         };
         let (namespace, name) = (pod::namespace(&target), pod::name(&target));
         let current = self.pods.get(Some(namespace), name);
@@ -121,7 +132,8 @@ impl StatusManager {
             _ => uid.to_owned(),
         };
         let base = current.as_ref().filter(|current| pod::uid(current) == target_uid);
-        let patch = status_patch(base.map(|pod| pod::api_status(pod)), &status, ("uid", &target_uid));
+        let base = possibly_stored(base.and_then(|pod| pod.status.clone()).unwrap_or_default(), sent.unwrap_or_default());
+        let patch = status_patch(Some(&base), &status, ("uid", &target_uid));
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         match api.patch_status_briefly(name, &PatchParams::default(), &Patch::Strategic(&patch)).await {
             Ok(_) => {}
@@ -130,10 +142,25 @@ impl StatusManager {
             Err(error) => return Err(error),
         }
         if let Some(entry) = self.entries.lock().get_mut(uid) {
+            // The status may have changed back to the previous one during the request, which `set` takes for no change.
+            if entry.status != status {
+                self.queue.add(uid.to_owned());
+            }
             entry.sent = Some(status);
         }
         Ok(())
     }
+}
+
+/// The informer's copy may lack the conditions of our previous patch, and the next one must still delete them.
+fn possibly_stored(mut cached: PodStatus, sent: PodStatus) -> PodStatus {
+    let conditions = cached.conditions.get_or_insert_default();
+    for condition in sent.conditions.into_iter().flatten() {
+        if !conditions.iter().any(|known| known.type_ == condition.type_) {
+            conditions.push(condition);
+        }
+    }
+    cached
 }
 
 /// Ends the pod's deletion: nothing of it runs any more.
@@ -194,9 +221,11 @@ pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, (field, value)
     }
     out.push(']');
     let wanted: &dyn Fields = wanted;
+    // The scheduler and controllers own the claim statuses, and our copy may be stale.
+    let stay = ["conditions", "resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"];
     for name in wanted.names() {
         match (name, wanted.get(name)) {
-            ("conditions", _) => {}
+            _ if stay.contains(&name) => {}
             // These lists merge by their key; the marker replaces them.
             ("podIPs" | "hostIPs", View::List(items)) => {
                 write_name(&mut out, name).push_str(r#"[{"$patch":"replace"}"#);
@@ -206,8 +235,6 @@ pub fn status_patch(base: Option<&PodStatus>, wanted: &PodStatus, (field, value)
             (_, value) => value.write(write_name(&mut out, name)),
         }
     }
-    // Controllers write the last two.
-    let stay = ["conditions", "resourceClaimStatuses", "extendedResourceClaimStatus"];
     for name in base.into_iter().flat_map(|base| (base as &dyn Fields).names()) {
         if !stay.contains(&name) && matches!(wanted.get(name), View::None) {
             write_name(&mut out, name).push_str("null");
@@ -273,5 +300,15 @@ mod tests {
         };
         assert!(same(&status(json!({})), &status(Value::Null)));
         assert!(!same(&status(json!({"terminated": {"exitCode": 1}})), &status(Value::Null)));
+    }
+
+    #[test]
+    fn a_condition_is_deleted_before_the_informer_has_seen_it() {
+        let status = |value: Value| serde_json::from_value::<PodStatus>(value).unwrap();
+        let sent = status(json!({"conditions": [{"type": "PodResizeInProgress", "status": "True"}]}));
+        let wanted = status(json!({"resourceClaimStatuses": [{"name": "stale"}]}));
+        let patch = status_patch(Some(&possibly_stored(PodStatus::default(), sent)), &wanted, ("uid", "u"));
+        let patch: Value = serde_json::from_str(patch.get()).unwrap();
+        assert_eq!(patch["status"], json!({"conditions": [{"$patch": "delete", "type": "PodResizeInProgress"}]}));
     }
 }

@@ -26,6 +26,12 @@ pub mod dra {
     tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1");
 }
 
+/// The health of DRA devices (k8s.io/kubelet/pkg/apis/dra-health/v1alpha1).
+#[allow(clippy::all, missing_docs, reason = "generated code")]
+pub mod dra_health {
+    tonic::include_proto!("v1alpha1");
+}
+
 /// Which devices containers have (k8s.io/kubelet/pkg/apis/podresources/v1).
 #[allow(clippy::all, missing_docs, reason = "generated code")]
 pub mod podresources {

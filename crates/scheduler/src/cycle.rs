@@ -37,6 +37,7 @@ pub fn decide(
     let mut attempt = Attempt::new(profile, cluster, pod, chance)?;
     attempt.asked.extend(advice.map(|advice| Asked { plugin: EXTENDER, filter: Box::new(advice), refused: Vec::new() }));
     let feasible = attempt.feasible();
+    attempt.check_errors()?;
     if feasible.is_empty() {
         let no_fit = attempt.no_fit();
         attempt.remember(&feasible);
@@ -54,6 +55,7 @@ pub fn decide(
 pub fn feasible(profile: &Profile, cluster: &mut Cache, pod: &Arc<PodInfo>, chance: &mut Chance<'_>) -> Result<Vec<Arc<Node>>, NoFit> {
     let mut attempt = Attempt::new(profile, cluster, pod, chance)?;
     let feasible = attempt.feasible();
+    attempt.check_errors()?;
     if feasible.is_empty() {
         return Err(attempt.no_fit());
     }
@@ -231,6 +233,12 @@ impl<'a> Attempt<'a> {
         self.narrow(&mut again);
         self.is_whole = true;
         Some(again)
+    }
+
+    fn check_errors(&self) -> Result<(), NoFit> {
+        let error =
+            self.asked.iter().find_map(|asked| Some(format!("running {:?} filter plugin: {}", asked.plugin, asked.filter.error()?)));
+        error.map(NoFit::error).map_or(Ok(()), Err)
     }
 
     fn is_local(&self) -> bool {

@@ -71,6 +71,11 @@ pub trait Filter {
     /// What the code of a refusal means, in upstream's words.
     fn reasons(&self, code: u32) -> Vec<Cow<'static, str>>;
 
+    /// An error on any node tested so far. It fails the whole cycle, even if other nodes fit.
+    fn error(&self) -> Option<String> {
+        None
+    }
+
     /// Takes the nodes away that do not do.
     fn narrow(&self, cluster: &Cache, nodes: &mut Vec<u32>, refused: &mut Vec<(u32, Refusal)>) {
         nodes.retain(|place| {

@@ -27,6 +27,7 @@ mod options;
 mod owner_references;
 mod plugins;
 mod pod_group_protection;
+mod pod_resize;
 mod pod_security;
 mod pod_topology_labels;
 mod priority;

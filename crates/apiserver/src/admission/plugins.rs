@@ -9,8 +9,8 @@ use super::{AdmissionError, AdmissionOptions, Plugin};
 use super::{
     always, always_pull_images, anti_affinity, certificates, default_ingress_class, default_toleration_seconds, event_rate_limit,
     extended_resource_toleration, external_ips, image_policy, limit_ranger, namespace_lifecycle, namespaces, node_restriction,
-    node_selector, owner_references, pod_group_protection, pod_security, pod_topology_labels, priority, resource_quota, runtime_class,
-    service_account, storage, taint_nodes_by_condition, toleration_restriction,
+    node_selector, owner_references, pod_group_protection, pod_resize, pod_security, pod_topology_labels, priority, resource_quota,
+    runtime_class, service_account, storage, taint_nodes_by_condition, toleration_restriction,
 };
 use crate::Objects;
 use crate::auth::Authorizer;
@@ -97,6 +97,10 @@ const ALL: &[Known] = &[
     known("PodTopologyLabels", true, |p| {
         Box::new(pod_topology_labels::PodTopologyLabels::new(p.objects.clone(), p.features.has("PodTopologyLabelsAdmission")))
     }),
+    known("NodeDeclaredFeatureValidator", true, |p| {
+        Box::new(pod_resize::NodeDeclaredFeatureValidator { objects: p.objects.clone(), is_on: p.features.has("NodeDeclaredFeatures") })
+    }),
+    known("PodResizeValidator", true, |p| Box::new(pod_resize::PodResizeValidator(p.objects.clone()))),
     known("MutatingAdmissionPolicy", true, |p| {
         Box::new(policies::Mutating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone()))
     }),

@@ -169,6 +169,7 @@ const ACTING: &[&str] = &[
     "DRAExtendedResource",
     "DRAWorkloadResourceClaims",
     "GangScheduling",
+    "NodeDeclaredFeatures",
     "PodTopologyLabelsAdmission",
     "ServiceAccountNodeAudienceRestriction",
     "TopologyAwareWorkloadScheduling",

@@ -103,6 +103,12 @@ impl ResourceQuotaController {
     }
 }
 
+/// The spec has changed, or the kubelet has completed a resize.
+fn may_have_shrunk(old: &KnownPod, new: &KnownPod) -> bool {
+    let is_resizing = |pod: &KnownPod| pod.status.as_ref().is_some_and(|status| status.resizing.is_some());
+    old.metadata.generation != new.metadata.generation && new.metadata.deletion_timestamp.is_none() || is_resizing(old) && !is_resizing(new)
+}
+
 /// Finds the quotas that have to be counted again.
 struct Freed {
     quotas: Informer<ResourceQuota>,
@@ -152,7 +158,7 @@ impl Controller for ResourceQuotaController {
         self.pods.on_change(move |delta| {
             let is_free = match delta {
                 Delta::Added(_) => false,
-                Delta::Updated { old, new } => pods::is_finished(new) && !pods::is_finished(old),
+                Delta::Updated { old, new } => pods::is_finished(new) && !pods::is_finished(old) || may_have_shrunk(old, new),
                 Delta::Deleted(_) => true,
             };
             if is_free {

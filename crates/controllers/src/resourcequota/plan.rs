@@ -12,7 +12,11 @@ pub type Counted = (String, String);
 /// The resources whose objects a quota counts.
 pub fn counted(quota: &ResourceQuota) -> BTreeSet<Counted> {
     let hard = quota.spec.iter().flat_map(|spec| spec.hard.iter().flatten());
-    hard.filter_map(|(name, _)| quota::counts(name)).map(|(group, resource)| (group.to_owned(), resource.to_owned())).collect()
+    let claims = hard.clone().any(|(name, _)| quota::devices::is_extended(name)).then_some(("resource.k8s.io", "resourceclaims"));
+    hard.filter_map(|(name, _)| quota::counts(name))
+        .chain(claims)
+        .map(|(group, resource)| (group.to_owned(), resource.to_owned()))
+        .collect()
 }
 
 /// The new status, if it has to change. `found` is what the objects of the resources in `known` use together.

@@ -6,8 +6,8 @@ use std::fmt::Debug;
 
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuotaSpec, Service};
 use api::quantity::{Amount, Format};
-use api::quota::{self, Scoped, Usage};
-use api::resource::v1::ResourceClaim;
+use api::quota::{self, Scoped, Usage, devices};
+use api::resource::v1::{DeviceClass, ResourceClaim};
 use client::{Api, Client, Object};
 use kube::api::ListParams;
 use kube::core::NamespaceResourceScope;
@@ -51,9 +51,7 @@ impl Counter {
                     .await?
             }
             // The group may be switched off.
-            ("resource.k8s.io", "resourceclaims") if self.resource(counted).await?.is_some() => {
-                self.sum::<ResourceClaim>(namespace, quota::resource_claim).await?
-            }
+            ("resource.k8s.io", "resourceclaims") if self.resource(counted).await?.is_some() => self.claims(namespace).await?,
             _ => {
                 let Some(known) = self.resource(counted).await? else { return Ok(None) };
                 match number(&known.in_namespace(&self.client, namespace)).await {
@@ -81,6 +79,27 @@ impl Counter {
         let mut resources = self.resources.lock();
         *resources = found.map(|resource| ((resource.api.group.clone(), resource.api.plural.clone()), resource)).collect();
         Ok(resources.get(counted).cloned())
+    }
+
+    async fn claims(&self, namespace: &str) -> Result<Usage> {
+        let claims = Api::<ResourceClaim>::namespaced(self.client.clone(), namespace).list(&ListParams::default()).await?.items;
+        let mut sum = Usage::new();
+        if claims.is_empty() {
+            return Ok(sum);
+        }
+        let classes = Api::<DeviceClass>::all(self.client.clone()).list(&ListParams::default()).await?.items;
+        let pods = Api::<Pod>::namespaced(self.client.clone(), namespace);
+        for claim in &claims {
+            let owners = match devices::owner(claim).filter(|owner| api::names::dns_subdomain(&owner.name).is_empty()) {
+                // This controller may list pods, but not get them.
+                Some(owner) => pods.list(&ListParams::default().fields(&format!("metadata.name={}", owner.name))).await?.items,
+                None => Vec::new(),
+            };
+            let pod = owners.iter().find(|pod| devices::is_covered(claim, pod, &claims));
+            let charged = pod.map(|pod| quota::pod(pod, base::clock::now())).unwrap_or_default();
+            quota::add_all(&mut sum, devices::usage(claim, &classes, &charged));
+        }
+        Ok(sum)
     }
 
     async fn sum<K>(&self, namespace: &str, usage: impl Fn(&K) -> Usage) -> Result<Usage>

@@ -128,14 +128,18 @@ pub async fn renew_limits(context: Arc<Context>) {
                 continue;
             }
             asked.insert(name.clone(), now);
-            let told = match call(driver.client.clone().node_get_info(NodeGetInfoRequest {})).await {
-                Ok(info) => change_csi_node(&context, |spec| with_driver(spec, &name, Some(&info))).await,
-                Err(cause) => Err(cause),
-            };
-            if let Err(cause) = told {
-                tracing::warn!(driver = name, cause, "cannot refresh the node's volume limit");
-            }
+            renew_limit(&context, &name, &driver).await;
         }
+    }
+}
+
+pub(super) async fn renew_limit(context: &Context, name: &str, driver: &Driver) {
+    let result = match call(driver.client.clone().node_get_info(NodeGetInfoRequest {})).await {
+        Ok(info) => change_csi_node(context, |spec| with_driver(spec, name, Some(&info))).await,
+        Err(cause) => Err(cause),
+    };
+    if let Err(cause) = result {
+        tracing::warn!(driver = name, cause, "cannot refresh the node's volume limit");
     }
 }
 
@@ -197,10 +201,11 @@ fn new_csi_node(node: &Node) -> CSINode {
 /// The driver's name for this node in an annotation, and where the node is in labels.
 async fn tell_node(context: &Context, driver: &str, info: Option<&NodeGetInfoResponse>) -> Result<(), String> {
     let name = &context.settings.node_name;
-    let node = context.node.get(None, name).ok_or_else(|| format!("node {name:?} is not registered yet"))?;
+    let api = Api::<Node>::all(context.client.clone());
+    // Not from the informer, which may lack the driver that registered a moment ago.
+    let node = api.get(name).await.map_err(|error| format!("error getting node: {}", api_text(&error)))?;
     let known = annotation(&node.metadata, NODE_IDS).and_then(|text| serde_json::from_str(text).ok());
     let Some(patch) = node_patch(known.unwrap_or_default(), driver, info) else { return Ok(()) };
-    let api = Api::<Node>::all(context.client.clone());
     let written = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
     written.map(drop).map_err(|error| format!("error updating node: {}", api_text(&error)))
 }

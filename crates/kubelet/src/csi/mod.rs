@@ -2,6 +2,7 @@
 //! mounted stands on disk beside the mount, so a new kubelet goes on where an old one ended.
 
 pub mod driver;
+mod expansion;
 mod mount;
 pub mod record;
 pub mod source;
@@ -21,11 +22,11 @@ use tokio::sync::{Notify, watch};
 
 use crate::locks::NamedLocks;
 use driver::Driver;
-pub use mount::{Published, mount};
+pub use mount::{ATTACH_LIMIT, Published, mount};
 use record::Record;
 pub use source::Source;
 use state::MountState;
-pub use unmount::tear_down;
+pub use unmount::{is_only_staged, tear_down};
 
 /// The plugin's name in paths.
 pub const PLUGIN: &str = "kubernetes.io/csi";
@@ -66,9 +67,13 @@ impl Csi {
             news: Notify::new(),
         });
         let told = Arc::downgrade(&csi);
-        node.on_change(move |_| {
+        node.on_change(move |delta| {
             if let Some(csi) = told.upgrade() {
                 csi.node_changed.send_replace(());
+                let [old, new] = [delta.old(), delta.current()].map(|node| node?.status.as_ref()?.capacity.as_ref());
+                if old != new {
+                    csi.news.notify_one();
+                }
             }
         });
         csi

@@ -10,12 +10,13 @@ use api::storage::v1::{CSIDriverSpec, VolumeAttachment};
 use client::{Api, EventType};
 use kube::api::{Patch, PatchParams};
 use plugins::csi::{CapacityRange, NodeExpandVolumeRequest, NodePublishVolumeRequest, NodeStageVolumeRequest};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::driver::{Driver, call, failed, with_timeout};
+use super::driver::{Driver, failed, renew_limit, with_timeout};
+use super::expansion::Expansion;
 use super::record::Record;
-use super::source::{Grown, Source};
-use super::state::MountState;
+use super::source::Source;
+use super::state::{MountState, is_final};
 use crate::context::Context;
 use crate::objects::api_text;
 use crate::pod::{described, spec, uid};
@@ -23,6 +24,8 @@ use crate::run_blocking;
 
 /// Upstream's podAttachAndMountTimeout, nearly.
 const ATTACH: Duration = Duration::from_secs(120);
+/// The cause of a mount that can never succeed on this node.
+pub const ATTACH_LIMIT: &str = "the node has reached its volume attachment limit";
 
 /// What a pod gets.
 #[derive(Debug)]
@@ -71,23 +74,24 @@ async fn bring(context: &Context, pod: &Pod, mut source: Source) -> Result<Publi
     let is_labelled = label.is_some();
     let root = &context.settings.root_dir;
     let group = spec(pod).security_context.as_ref().and_then(|security| security.fs_group);
-    let group = group.filter(|_| source.takes_group(rules.as_ref()));
+    // fsGroupPolicy restricts only the kubelet's own ownership changes, not VOLUME_MOUNT_GROUP.
+    let may_chown = group.is_some() && source.takes_group(rules.as_ref());
     let (staging, target) = (source.record.staging(root), source.record.target(root, uid(pod)));
     let is_there = is_published(context, uid(pod), &source.record).await?;
     let again = rules.as_ref().is_some_and(|rules| rules.requires_republish == Some(true));
-    if is_there && !again && source.grown.is_none() {
+    if is_there && !again && source.expansion.is_none() {
         let gives_group = context.csi.driver(&source.record.driver).is_ok_and(|driver| driver.gives_group);
-        return Ok(Published { path: target, read_only: source.read_only, needs_group: group.is_some() && !gives_group, is_labelled });
+        return Ok(Published { path: target, read_only: source.read_only, needs_group: may_chown && !gives_group, is_labelled });
     }
     let driver = context.csi.driver(&source.record.driver)?;
-    let needs_group = group.is_some() && !driver.gives_group;
+    let needs_group = may_chown && !driver.gives_group;
     let group = group.filter(|_| driver.gives_group);
     let mount = Mount { context, pod, source: &source, driver, rules, group, staging, target };
     if !is_there || again {
         mount.publish().await?;
     }
-    if let Some(grown) = &source.grown {
-        mount.expand(grown).await?;
+    if let Some(expansion) = &source.expansion {
+        mount.expand(expansion).await?;
     }
     Ok(Published { path: mount.target, read_only: source.read_only, needs_group, is_labelled })
 }
@@ -118,6 +122,7 @@ impl Mount<'_> {
         {
             // Whoever takes the volume from another pod now sees that this one wants it too.
             let _held = self.context.csi.locks.lock(&name).await;
+            let _shield = self.context.shields.raise(uid(self.pod)).await;
             let (root, uid) = (self.context.settings.root_dir.clone(), uid(self.pod).to_owned());
             run_blocking(move || record.save(&root, &uid)).await.map_err(|error| error.to_string())?;
             if !self.source.record.attachment.is_empty() && self.context.csi.in_use.lock().insert(name.clone()) {
@@ -154,6 +159,7 @@ impl Mount<'_> {
 
     async fn call_publish(&self, request: NodePublishVolumeRequest) -> Result<(), String> {
         let (csi, pod_uid, record) = (&self.context.csi, uid(self.pod), &self.source.record);
+        let _shield = self.context.shields.raise(pod_uid).await;
         let before = csi.state(pod_uid, record);
         csi.set_state(pod_uid, record, before.publishing());
         let result = with_timeout(self.driver.client.clone().node_publish_volume(request)).await;
@@ -162,7 +168,6 @@ impl Mount<'_> {
     }
 
     async fn stage(&self, attached: &HashMap<String, String>) -> Result<(), String> {
-        make(&self.staging).await?;
         let request = NodeStageVolumeRequest {
             volume_id: self.source.record.handle.clone(),
             publish_context: attached.clone(),
@@ -171,7 +176,18 @@ impl Mount<'_> {
             secrets: self.secret(self.source.stage_secret.as_ref()).await?,
             volume_context: self.source.attributes.clone().into_iter().collect(),
         };
-        call(self.driver.client.clone().node_stage_volume(request)).await.map(drop)
+        let _shield = self.context.shields.raise(uid(self.pod)).await;
+        let is_first = !super::unmount::may_exist(&self.staging).await;
+        make(&self.staging).await?;
+        let Err(status) = with_timeout(self.driver.client.clone().node_stage_volume(request)).await else { return Ok(()) };
+        // The directory marks the volume as possibly staged.
+        if is_first
+            && is_final(&status)
+            && let Err(cause) = super::unmount::remove_staging(self.context, &self.source.record).await
+        {
+            tracing::warn!(cause, "cannot remove the staging directory after NodeStageVolume failed");
+        }
+        Err(failed(status))
     }
 
     /// Waits until a controller has attached the volume, and returns what its driver says about that.
@@ -187,7 +203,11 @@ impl Mount<'_> {
                 }
             }
         };
-        if tokio::time::timeout(ATTACH, listed).await.is_err() {
+        let listed = tokio::select! {
+            listed = tokio::time::timeout(ATTACH, listed) => listed,
+            () = self.attach_limit_reached() => return Err(ATTACH_LIMIT.into()),
+        };
+        if listed.is_err() {
             return Err(format!("volume {name:?} is not attached to the node yet: timed out waiting for the condition"));
         }
         let api = Api::<VolumeAttachment>::all(self.context.client.clone());
@@ -202,6 +222,19 @@ impl Mount<'_> {
             Some(cause) => Err(cause),
             None => Err(format!("volume attachment {id} is not attached")),
         }
+    }
+
+    /// Resolves if attaching fails with ResourceExhausted, for drivers whose limit can change (KEP-4876).
+    async fn attach_limit_reached(&self) {
+        let (api, record) = (Api::<VolumeAttachment>::all(self.context.client.clone()), &self.source.record);
+        while self.rules.as_ref().is_some_and(|rules| rules.node_allocatable_update_period_seconds.is_some()) {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            let code = api.get(&record.attachment).await.ok().and_then(|attachment| attachment.status?.attach_error?.error_code);
+            if code == Some(tonic::Code::ResourceExhausted.into()) {
+                return renew_limit(self.context, &record.driver, &self.driver).await;
+            }
+        }
+        std::future::pending().await
     }
 
     /// The node's status shows the volume both as attached and as one that must stay so.
@@ -235,9 +268,10 @@ impl Mount<'_> {
     }
 
     /// The file system follows the volume, which was made bigger, and the claim says so.
-    async fn expand(&self, grown: &Grown) -> Result<(), String> {
+    async fn expand(&self, expansion: &Expansion) -> Result<(), String> {
+        let mut error = None;
         if self.driver.expands {
-            let bytes = api::quantity::parse(&grown.capacity.0).map_or(0, |quantity| quantity.value());
+            let bytes = api::quantity::parse(&expansion.capacity.0).map_or(0, |quantity| quantity.value());
             let request = NodeExpandVolumeRequest {
                 volume_id: self.source.record.handle.clone(),
                 volume_path: self.told(&self.target),
@@ -246,30 +280,25 @@ impl Mount<'_> {
                 volume_capability: Some(self.source.capability(&self.driver, self.group)),
                 secrets: self.secret(self.source.expand_secret.as_ref()).await?,
             };
-            if let Err(cause) = call(self.driver.client.clone().node_expand_volume(request)).await {
-                let note = format!("NodeExpandVolume.NodeExpandVolume failed for volume {:?} : {cause}", self.source.record.name);
-                self.context.event(self.pod, None, EventType::Warning, "VolumeResizeFailed", note);
-                // The pod can go on with what it has.
-                return Ok(());
-            }
+            let _held = self.context.csi.locks.lock(&self.source.record.unique_name()).await;
+            let _shield = self.context.shields.raise(uid(self.pod)).await;
+            error = with_timeout(self.driver.client.clone().node_expand_volume(request)).await.err();
         }
-        let key = client::key_of(&grown.claim);
+        let key = client::key_of(&expansion.claim);
         let api = Api::<PersistentVolumeClaim>::namespaced(self.context.client.clone(), &key.namespace);
-        let written = api.patch_status(&key.name, &PatchParams::default(), &Patch::Merge(&followed(grown))).await;
+        let written = api.patch_status(&key.name, &PatchParams::default(), &Patch::Merge(&expansion.patch(error.as_ref()))).await;
         written.map_err(|error| format!("error updating PVC {key}: {}", api_text(&error)))?;
+        if let Some(cause) = error.map(failed) {
+            let note = format!("NodeExpandVolume.NodeExpandVolume failed for volume {:?} : {cause}", self.source.record.name);
+            self.context.event(self.pod, None, EventType::Warning, "VolumeResizeFailed", note);
+            // The volume is still usable at its old size.
+            return Ok(());
+        }
         tracing::info!(pod = described(self.pod), volume = self.source.record.name, "expanded a volume's file system");
         let note = format!("MountVolume.NodeExpandVolume succeeded for volume {:?}", self.source.record.name);
         self.context.event(self.pod, None, EventType::Normal, "FileSystemResizeSuccessful", note);
         Ok(())
     }
-}
-
-/// The claim's status when everything is done (MarkFSResizeFinished).
-fn followed(grown: &Grown) -> Value {
-    let conditions = grown.claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let left: Vec<_> =
-        conditions.filter(|condition| !["FileSystemResizePending", "Resizing"].contains(&condition.type_.as_str())).collect();
-    json!({"status": {"capacity": {"storage": grown.capacity}, "conditions": left, "allocatedResourceStatuses": {"storage": null}}})
 }
 
 async fn make(folder: &Path) -> Result<(), String> {

@@ -10,6 +10,7 @@ use plugins::csi::volume_capability::access_mode::Mode;
 use plugins::csi::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
 
 use super::driver::Driver;
+use super::expansion::Expansion;
 use super::record::Record;
 use crate::pod::{name, namespace, spec, uid};
 
@@ -26,17 +27,10 @@ pub struct Source {
     pub publish_secret: Option<SecretReference>,
     pub expand_secret: Option<SecretReference>,
     /// The claim whose volume was made bigger, and waits for its file system to follow.
-    pub grown: Option<Grown>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Grown {
-    pub claim: PersistentVolumeClaim,
-    pub capacity: api::Quantity,
+    pub expansion: Option<Expansion>,
 }
 
 pub const EPHEMERAL: &str = "Ephemeral";
-const RESIZE_PENDING: &str = "FileSystemResizePending";
 
 impl Source {
     /// `None`: the volume is no driver's.
@@ -51,9 +45,7 @@ impl Source {
             is_block: spec.volume_mode.as_deref() == Some("Block"),
             ..Record::default()
         };
-        let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let waits = conditions.into_iter().any(|condition| condition.type_ == RESIZE_PENDING && condition.status == "True");
-        let capacity = spec.capacity.as_ref().and_then(|capacity| capacity.get("storage")).filter(|_| waits);
+        let capacity = spec.capacity.as_ref().and_then(|capacity| capacity.get("storage"));
         Some(Self {
             record,
             fs_type: source.fs_type.clone().unwrap_or_default(),
@@ -64,7 +56,7 @@ impl Source {
             stage_secret: source.node_stage_secret_ref.clone(),
             publish_secret: source.node_publish_secret_ref.clone(),
             expand_secret: source.node_expand_secret_ref.clone(),
-            grown: capacity.map(|capacity| Grown { claim: claim.clone(), capacity: capacity.clone() }),
+            expansion: capacity.and_then(|capacity| Expansion::of(claim, capacity)),
         })
     }
 
@@ -119,6 +111,7 @@ impl Source {
         match driver.and_then(|driver| driver.fs_group_policy.as_deref()).unwrap_or("ReadWriteOnceWithFSType") {
             "None" => false,
             "File" => true,
+            _ if self.is_ephemeral() => !self.fs_type.is_empty(),
             _ => !self.fs_type.is_empty() && self.access_modes.iter().any(|mode| mode == "ReadWriteOnce" || mode == "ReadWriteOncePod"),
         }
     }

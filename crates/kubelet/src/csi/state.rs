@@ -30,7 +30,7 @@ impl MountState {
 }
 
 /// Whether the driver has given up on the operation (upstream's isFinalError). A status with a source is a transport error.
-fn is_final(status: &Status) -> bool {
+pub fn is_final(status: &Status) -> bool {
     let transient = [Code::Cancelled, Code::DeadlineExceeded, Code::Unavailable, Code::ResourceExhausted, Code::Aborted];
     status.source().is_none() && !transient.contains(&status.code())
 }

@@ -15,11 +15,19 @@ use crate::run_blocking;
 pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
     context.csi.published.lock().retain(|(pod, ..)| pod != pod_uid);
     let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
+    let mut result = Ok(());
     for record in run_blocking(move || record::of_pod(&root, &uid)).await {
         let failed = |cause| format!("UnmountVolume.TearDown failed for volume {:?} : {cause}", record.name);
-        take(context, pod_uid, &record).await.map_err(failed)?;
+        result = result.and(take(context, pod_uid, &record).await.map_err(failed));
     }
-    Ok(())
+    result
+}
+
+/// Whether the pod has volumes left to unstage, but none to unpublish.
+pub async fn is_only_staged(context: &Context, pod_uid: &str) -> bool {
+    let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
+    let records = run_blocking(move || record::of_pod(&root, &uid)).await;
+    !records.is_empty() && records.iter().all(|record| context.csi.state(pod_uid, record) == MountState::NotMounted)
 }
 
 async fn take(context: &Context, pod_uid: &str, record: &Record) -> Result<(), String> {
@@ -28,11 +36,12 @@ async fn take(context: &Context, pod_uid: &str, record: &Record) -> Result<(), S
     let target = record.target(root, pod_uid);
     // A driver that never had it in hand need not be there.
     if context.csi.state(pod_uid, record) != MountState::NotMounted || may_exist(&target).await {
+        context.csi.set_state(pod_uid, record, MountState::Uncertain);
         let driver = context.csi.driver(&record.driver)?;
         let request = NodeUnpublishVolumeRequest { volume_id: record.handle.clone(), target_path: context.settings.for_plugins(&target) };
         call(driver.client.clone().node_unpublish_volume(request)).await?;
-        context.csi.set_state(pod_uid, record, MountState::NotMounted);
         run_blocking(move || remove(&target)).await?;
+        context.csi.set_state(pod_uid, record, MountState::NotMounted);
     }
     let folder = record.folder(root, pod_uid);
     let last = {
@@ -58,8 +67,7 @@ async fn leave_node(context: &Context, record: &Record) -> Result<(), String> {
                 NodeUnstageVolumeRequest { volume_id: record.handle.clone(), staging_target_path: context.settings.for_plugins(&staging) };
             call(driver.client.clone().node_unstage_volume(request)).await?;
         }
-        let folder = if record.is_block { staging.clone() } else { staging.parent().unwrap_or(&staging).to_owned() };
-        run_blocking(move || remove(&staging).and_then(|()| remove(&folder))).await?;
+        remove_staging(context, record).await?;
     }
     if context.csi.in_use.lock().remove(&name) {
         context.csi.news.notify_one();
@@ -67,8 +75,14 @@ async fn leave_node(context: &Context, record: &Record) -> Result<(), String> {
     Ok(())
 }
 
+pub(super) async fn remove_staging(context: &Context, record: &Record) -> Result<(), String> {
+    let staging = record.staging(&context.settings.root_dir);
+    let folder = if record.is_block { staging.clone() } else { staging.parent().unwrap_or(&staging).to_owned() };
+    run_blocking(move || remove(&staging).and_then(|()| remove(&folder))).await
+}
+
 /// Only ENOENT proves absence. The mount table comes first, because stat fails on a dead FUSE mount (ENOTCONN) and hangs on a dead NFS mount.
-async fn may_exist(path: &Path) -> bool {
+pub(super) async fn may_exist(path: &Path) -> bool {
     let path = path.to_owned();
     let is_absent = |path: &Path| std::fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     run_blocking(move || host::mounts::is_mount_point(&path).unwrap_or(true) || !is_absent(&path)).await

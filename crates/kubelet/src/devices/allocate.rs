@@ -33,6 +33,7 @@ pub async fn allocate(context: &Context, pod: &Pod) -> Result<(), String> {
         return Ok(());
     }
     let _held = devices.choosing.lock().await;
+    let _shield = context.shields.raise(uid(pod)).await;
     let mut of_pod = OfPod::new();
     // By resource.
     let mut passed_on: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();

@@ -10,7 +10,6 @@ use plugins::podresources::{
     GetPodResourcesResponse, ListPodResourcesRequest, ListPodResourcesResponse, PodResources,
 };
 use tokio::net::UnixListener;
-use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::server::clear;
@@ -33,7 +32,7 @@ pub async fn run(context: Arc<Context>) {
     let lister = PodResourcesListerServer::new(Lister(context.clone()));
     let serving = tonic::transport::Server::builder()
         .add_service(lister)
-        .serve_with_incoming_shutdown(UnixListenerStream::new(listener), context.tasks.stopping());
+        .serve_with_incoming_shutdown(super::authority::incoming(listener, context.tasks.clone()), context.tasks.stopping());
     if let Err(error) = serving.await {
         tracing::error!(%error, "the pod resources server stopped");
     }

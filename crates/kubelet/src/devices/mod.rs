@@ -2,6 +2,7 @@
 //! pod was given lies in its folder, so a new kubelet knows it too.
 
 mod allocate;
+mod authority;
 mod choose;
 mod lister;
 mod server;
@@ -11,6 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::Quantity;
+use api::core::v1::{ResourceHealth, ResourceStatus};
 use parking_lot::Mutex;
 use plugins::devices::DevicePluginOptions;
 use plugins::devices::device_plugin_client::DevicePluginClient;
@@ -22,7 +24,7 @@ use crate::context::Context;
 use crate::paths;
 pub use allocate::{add, allocate, release, unavailable};
 pub use lister::run as tell;
-pub use server::{register, run};
+pub use server::{is_extended, register, run};
 
 /// How long the devices of a plugin that has left are still counted in the node's capacity (upstream's endpointStopGracePeriod).
 const GRACE: Duration = Duration::from_secs(300);
@@ -65,6 +67,7 @@ struct State {
     /// By the pod's UID.
     given: HashMap<String, OfPod>,
     turns: u64,
+    has_changed: bool,
 }
 
 #[derive(Default)]
@@ -85,6 +88,35 @@ impl Devices {
         let known = std::fs::read(root.join(KNOWN)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let state = State { given: given.collect(), known: known.unwrap_or_default(), ..State::default() };
         Self { state: Mutex::new(state), choosing: tokio::sync::Mutex::default() }
+    }
+
+    /// The container's entries in `allocatedResourcesStatus`.
+    pub fn health(&self, pod_uid: &str, container: &str) -> Vec<ResourceStatus> {
+        let state = self.state.lock();
+        let health = |name: &String, id: &String| {
+            let health = match state.resources.get(name).and_then(|resource| Some(*resource.devices.get(id)? && resource.lost.is_none())) {
+                Some(true) => "Healthy",
+                Some(false) => "Unhealthy",
+                None => "Unknown",
+            };
+            ResourceHealth { resource_id: id.clone(), health: Some(health.into()), message: None }
+        };
+        let allocated = state.given.get(pod_uid).and_then(|of_pod| of_pod.get(container)).into_iter().flatten();
+        allocated
+            .map(|(name, given)| ResourceStatus {
+                name: name.clone(),
+                resources: Some(given.ids.iter().map(|id| health(name, id)).collect()),
+            })
+            .collect()
+    }
+
+    pub fn is_used_by(&self, pod_uid: &str) -> bool {
+        self.state.lock().given.contains_key(pod_uid)
+    }
+
+    /// Whether a plugin has reported or disconnected since the last call.
+    pub fn take_health_change(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_changed)
     }
 }
 

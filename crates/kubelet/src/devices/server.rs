@@ -8,7 +8,6 @@ use plugins::devices::device_plugin_client::DevicePluginClient;
 use plugins::devices::registration_server::{Registration, RegistrationServer};
 use plugins::devices::{DevicePluginOptions, Empty, RegisterRequest};
 use tokio::net::UnixListener;
-use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::{GRACE, KNOWN, Resource, count};
@@ -34,7 +33,7 @@ pub async fn run(context: Arc<Context>) {
     let registrar = RegistrationServer::new(Registrar { context: context.clone(), folder });
     let serving = tonic::transport::Server::builder()
         .add_service(registrar)
-        .serve_with_incoming_shutdown(UnixListenerStream::new(listener), context.tasks.stopping());
+        .serve_with_incoming_shutdown(super::authority::incoming(listener, context.tasks.clone()), context.tasks.stopping());
     if let Err(error) = serving.await {
         tracing::error!(%error, "device plugins cannot register any more");
     }
@@ -80,7 +79,7 @@ impl Registration for Registrar {
 }
 
 /// Whether a plugin may offer a resource of this name (IsExtendedResourceName).
-fn is_extended(name: &str) -> bool {
+pub fn is_extended(name: &str) -> bool {
     let domain = name.split_once('/').map(|(domain, _)| domain);
     domain.is_some_and(|domain| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io") && !domain.starts_with("requests."))
         && api::names::qualified_name(name).is_empty()
@@ -125,6 +124,7 @@ async fn follow(
     let change = |change: &dyn Fn(&mut Resource)| {
         let mut state = context.devices.state.lock();
         let current = state.resources.get_mut(&name).filter(|resource| resource.turn == turn).map(change).is_some();
+        state.has_changed = true;
         drop(state);
         count(context);
         current

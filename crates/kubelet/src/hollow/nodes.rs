@@ -206,7 +206,7 @@ impl Fleet {
             addresses: Some(vec![address("InternalIP", self.address(number)), address("Hostname", self.name(number))]),
             conditions: Some(status::conditions(&[], Pressure::default(), &[], &crate::pod::api_now())),
             node_info: Some(system_info),
-            declared_features: Some(vec![api::features::RESTARTS_ALL.into()]),
+            declared_features: Some(api::features::DECLARED.map(String::from).into()),
             ..NodeStatus::default()
         }
     }

@@ -2,6 +2,7 @@
 
 pub mod info;
 pub mod lease;
+pub mod patch;
 pub mod report;
 pub mod status;
 

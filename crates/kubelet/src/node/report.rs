@@ -10,12 +10,11 @@ use api::core::v1::{
     NodeStatus, Taint,
 };
 use client::{Api, EventType};
-use codec::Codec;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{info, status};
+use super::{info, patch, status};
 use crate::cgroups::mounts;
 use crate::context::Context;
 use crate::objects::{api_text, has_reason};
@@ -29,6 +28,7 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
 /// Upstream's maxWaitForContainerRuntime.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(30);
+const POD_REFRESH_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Reporter {
     context: Arc<Context>,
@@ -36,6 +36,7 @@ pub struct Reporter {
     ready: tokio::sync::watch::Sender<bool>,
     sent: Option<(NodeStatus, Instant)>,
     registered: bool,
+    first_attempt: Option<Instant>,
     is_cordoned: bool,
     pod_cidr: String,
 }
@@ -44,7 +45,16 @@ impl Reporter {
     /// `ready` is set while the API shows the node as ready.
     pub fn new(context: Arc<Context>, ready: tokio::sync::watch::Sender<bool>) -> Self {
         let system_info = info::system_info(context.cri.version());
-        Self { context, system_info, ready, sent: None, registered: false, is_cordoned: false, pod_cidr: String::new() }
+        Self {
+            context,
+            system_info,
+            ready,
+            sent: None,
+            registered: false,
+            first_attempt: None,
+            is_cordoned: false,
+            pod_cidr: String::new(),
+        }
     }
 
     pub async fn run(mut self) {
@@ -68,7 +78,7 @@ impl Reporter {
             if let Err(error) = super::heartbeat(&shared, self.report(status, ready)).await {
                 tracing::warn!(error = api_text(&error), "cannot write the node's status; retrying");
             }
-            let period = if ready && self.registered { READY_PERIOD } else { NOT_READY_PERIOD };
+            let period = if ready && self.registered && self.sent.is_some() { READY_PERIOD } else { NOT_READY_PERIOD };
             tokio::select! {
                 () = tokio::time::sleep(period) => {}
                 () = self.context.csi.news.notified() => {}
@@ -124,7 +134,7 @@ impl Reporter {
         let out = NodeStatus {
             addresses: Some(addresses),
             capacity: Some(machine.capacity),
-            allocatable: Some(machine.allocatable),
+            allocatable: Some(patch::allocatable(machine.allocatable, node.as_ref().and_then(|node| node.status.as_ref()))),
             conditions: Some(status::conditions(&old, pressure, &problems, &crate::pod::api_now())),
             daemon_endpoints: Some(NodeDaemonEndpoints {
                 kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(self.context.settings.config.port) }),
@@ -137,7 +147,7 @@ impl Reporter {
             runtime_handlers: Some(runtime.runtime_handlers.into_iter().map(handler).collect::<Vec<_>>())
                 .filter(|handlers| !handlers.is_empty()),
             volumes_in_use: Some(self.context.csi.in_use()).filter(|volumes| !volumes.is_empty()),
-            declared_features: Some(vec![api::features::RESTARTS_ALL.into()]),
+            declared_features: Some(api::features::DECLARED.map(String::from).into()),
             ..NodeStatus::default()
         };
         (out, problems.is_empty())
@@ -155,29 +165,22 @@ impl Reporter {
             }
             self.registered = true;
         }
+        if self.sent.is_none() && self.is_refreshing_pods() {
+            return Ok(());
+        }
+        let node = self.context.node.get(None, &self.context.settings.node_name);
+        let stored = node.as_ref().and_then(|node| node.status.as_ref());
         let due = match &self.sent {
             Some((sent, at)) => {
                 !same(sent, &status) || at.elapsed() >= self.context.settings.config.node_status_report_frequency || !self.is_shown(sent)
             }
             None => true,
         };
-        if !due {
+        if !due && stored.is_none_or(|stored| patch::obsolete(&status, stored).is_empty()) {
             return Ok(());
         }
-        let mut fields = status.encode_value();
-        if self.context.settings.in_cloud
-            && let Some(fields) = fields.as_object_mut()
-        {
-            // After registration the cloud controller owns the addresses. Our copy may be stale and would overwrite them.
-            fields.remove("addresses");
-        } else if let Some(list) = fields["addresses"].as_array_mut() {
-            list.insert(0, json!({"$patch": "replace"}));
-        }
-        if status.volumes_in_use.is_none() {
-            fields["volumesInUse"] = serde_json::Value::Null;
-        }
         let api: Api<Node> = Api::all(self.context.client.clone());
-        let patch = json!({"status": fields});
+        let patch = patch::status(&status, stored, self.context.settings.in_cloud);
         if let Err(error) = api.patch_status(&self.context.settings.node_name, &PatchParams::default(), &Patch::Strategic(&patch)).await {
             // The node was deleted: it registers again.
             self.registered &= !has_reason(&error, "NotFound");
@@ -186,6 +189,11 @@ impl Reporter {
         self.tell_changes(&status, ready);
         self.sent = Some((status, base::clock::monotonic()));
         Ok(())
+    }
+
+    /// After a reboot the API still lists the previous boot's containers as running. Whoever waits for the first heartbeat must not see those.
+    fn is_refreshing_pods(&mut self) -> bool {
+        self.first_attempt.get_or_insert_with(base::clock::monotonic).elapsed() < POD_REFRESH_TIMEOUT && self.context.statuses.has_stale()
     }
 
     /// Whether the API still shows our word on readiness: the node controller overrides it when heartbeats failed.

@@ -84,8 +84,8 @@ impl Input<'_> {
         self.readiness(container, record, slot, &mut status);
         status.volume_mounts = mount_statuses(container);
         let given = self.resize.given.containers.get(&container.name);
-        status.resources = in_use(container, record.filter(|record| record.is_running()), given)
-            .filter(|resources| resources.limits.is_some() || resources.requests.is_some());
+        // Even if empty: clients take its absence to mean that the node cannot resize pods.
+        status.resources = record.map(|record| in_use(container, record.is_running().then_some(record), given).unwrap_or_default());
         status.allocated_resources = container.resources.as_ref().and_then(|resources| resources.requests.clone());
         status
     }
@@ -244,7 +244,8 @@ fn mount_statuses(container: &Container) -> Option<Vec<VolumeMountStatus>> {
             name: mount.name.clone(),
             mount_path: mount.mount_path.clone(),
             read_only: Some(true).filter(|_| read_only),
-            recursive_read_only: Some("Disabled".to_owned()).filter(|_| read_only),
+            recursive_read_only: read_only
+                .then(|| mount.recursive_read_only.clone().filter(|mode| mode == "Enabled").unwrap_or_else(|| "Disabled".into())),
             ..VolumeMountStatus::default()
         }
     };

@@ -74,7 +74,7 @@ fn go_quote(text: &str) -> String {
     out
 }
 
-/// The value of a resourceFieldRef in units of its divisor, rounded up. Limits that are not set are what the node allows.
+/// The value of a resourceFieldRef in units of its divisor, rounded up. A limit defaults to the pod's, then to the node's allocatable.
 pub fn resource(pod: &Pod, own: &Container, selector: &ResourceFieldSelector, allocatable: &Allocatable) -> Result<String, String> {
     let other;
     let container = match selector.container_name.as_deref().filter(|name| !name.is_empty()) {
@@ -84,6 +84,7 @@ pub fn resource(pod: &Pod, own: &Container, selector: &ResourceFieldSelector, al
             &other
         }
     };
+    let container = &*super::pod_level::inherit(spec(pod).resources.as_ref(), container);
     let path = selector.resource.as_str();
     let quantity = match path.split_once('.') {
         Some(("limits", name)) => limit(container, name).or_else(|| allocatable.get(name)),

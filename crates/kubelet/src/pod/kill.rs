@@ -135,6 +135,7 @@ pub async fn pod(context: &Context, pod: &Pod, runtime: &RuntimePod, grace: i64)
     // A force-deleted pod that a new kubelet finds has no spec.
     let order = if pod.spec.is_some() { StopOrder::of(pod) } else { StopOrder::load(&context.settings.root_dir, super::uid(pod)) };
     termination.containers(runtime, &order.sidecars).await.map_err(|error| error.to_string())?;
+    let _shield = context.shields.raise(super::uid(pod)).await;
     for sandbox in &runtime.sandboxes {
         context.cri.stop_sandbox(&sandbox.id).await.map_err(|error| error.to_string())?;
     }

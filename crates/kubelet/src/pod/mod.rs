@@ -15,6 +15,7 @@ pub mod keyring;
 pub mod kill;
 pub mod phase;
 pub mod plan;
+pub mod pod_level;
 pub mod resize;
 pub mod resolver;
 pub mod resources;

@@ -155,7 +155,7 @@ fn plan_init(pod: &Pod, runtime: &RuntimePod, known: Known<'_>, plan: &mut Plan)
         let go_on = if is_sidecar(container) {
             plan_sidecar(pod, index, container, record, known, plan)
         } else {
-            initialized || plan_init_container(pod, index, container, record, plan)
+            initialized || plan_init_container(pod, index, container, record, known, plan)
         };
         if !go_on && !initialized {
             return false;
@@ -165,7 +165,14 @@ fn plan_init(pod: &Pod, runtime: &RuntimePod, known: Known<'_>, plan: &mut Plan)
 }
 
 /// True when the next init container may start.
-fn plan_init_container(pod: &Pod, index: usize, container: &Container, record: Option<&ContainerRecord>, plan: &mut Plan) -> bool {
+fn plan_init_container(
+    pod: &Pod,
+    index: usize,
+    container: &Container,
+    record: Option<&ContainerRecord>,
+    known: Known<'_>,
+    plan: &mut Plan,
+) -> bool {
     match record {
         Some(record) if record.state == State::Exited && record.exit_code == 0 => true,
         Some(record) if record.state == State::Running => {
@@ -178,6 +185,8 @@ fn plan_init_container(pod: &Pod, index: usize, container: &Container, record: O
                     grace_seconds: None,
                 });
                 plan.start.push(Slot::Init(index));
+            } else if change(pod, container, known.given) != Change::None {
+                plan.resize.push(Slot::Init(index));
             }
             false
         }
@@ -215,12 +224,12 @@ fn plan_sidecar(
     plan: &mut Plan,
 ) -> bool {
     if let Some(record) = record.filter(|record| record.state == State::Running) {
-        if let Some(kill) = running_verdict(container, record, known, "Init container") {
+        if let Some(kill) = running_verdict(pod, container, record, known, "Init container") {
             plan.kill.push(kill);
             plan.start.push(Slot::Init(index));
             return false;
         }
-        if change(container, known.given.containers.get(&container.name)) == Change::InPlace {
+        if change(pod, container, known.given) == Change::InPlace {
             plan.resize.push(Slot::Init(index));
         }
         return known.probes.started(container, record);
@@ -235,7 +244,7 @@ fn plan_sidecar(
 }
 
 /// What is wrong with a running container, if anything; the message says that it will be restarted.
-fn running_verdict(container: &Container, record: &ContainerRecord, known: Known<'_>, what: &str) -> Option<Kill> {
+fn running_verdict(pod: &Pod, container: &Container, record: &ContainerRecord, known: Known<'_>, what: &str) -> Option<Kill> {
     let (name, probes) = (&container.name, known.probes);
     let grace = |probe: &Option<Probe>| probe.as_ref().and_then(|probe| probe.termination_grace_period_seconds);
     let (message, reason, grace_seconds) = if !is_made_from(record.hash, container) {
@@ -244,7 +253,7 @@ fn running_verdict(container: &Container, record: &ContainerRecord, known: Known
         (format!("{what} {name} failed liveness probe"), KillReason::LivenessProbe, grace(&container.liveness_probe))
     } else if probes.startup.get(&record.id) == Some(&false) {
         (format!("{what} {name} failed startup probe"), KillReason::StartupProbe, grace(&container.startup_probe))
-    } else if change(container, known.given.containers.get(name)) == Change::Restart {
+    } else if change(pod, container, known.given) == Change::Restart {
         (format!("Container {name} resize requires restart"), KillReason::Resized, None)
     } else {
         return None;
@@ -267,8 +276,8 @@ fn plan_regular(pod: &Pod, runtime: &RuntimePod, known: Known<'_>, plan: &mut Pl
             }
             continue;
         };
-        let Some(mut kill) = running_verdict(container, running, known, "Container") else {
-            if change(container, known.given.containers.get(&container.name)) == Change::InPlace {
+        let Some(mut kill) = running_verdict(pod, container, running, known, "Container") else {
+            if change(pod, container, known.given) == Change::InPlace {
                 plan.resize.push(Slot::Regular(index));
             }
             kept += 1;

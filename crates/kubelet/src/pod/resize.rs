@@ -9,8 +9,9 @@ use api::core::v1::{Container, Pod, ResourceRequirements};
 use host::cgroups::Limits;
 use serde::{Deserialize, Serialize};
 
+use super::pod_level::inherit;
 use super::resources::{limit, millis, request};
-use super::{init_containers, is_sidecar, regular_containers};
+use super::{init_containers, regular_containers};
 
 /// The resources of each container by its name, and of the pod as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -160,9 +161,11 @@ pub enum Change {
 }
 
 /// `given`: what it was told last; a container that is not known there runs with what it has.
-pub fn change(container: &Container, given: Option<&ResourceRequirements>) -> Change {
-    let Some(given) = given else { return Change::None };
-    let before = Container { resources: Some(given.clone()), ..Container::default() };
+pub fn change(pod: &Pod, container: &Container, given: &Sizes) -> Change {
+    let Some(own) = given.containers.get(&container.name) else { return Change::None };
+    let before = Container { resources: Some(own.clone()), ..Container::default() };
+    let before = inherit(given.pod.as_ref(), &before);
+    let container = &*inherit(super::spec(pod).resources.as_ref(), container);
     let differs = |name: &str| {
         millis(request(container, name)) != millis(request(&before, name)) || millis(limit(container, name)) != millis(limit(&before, name))
     };
@@ -183,10 +186,9 @@ pub fn note(what: &str, pod: &Pod, cause: &Cause) -> String {
     let list = |containers: &[Container]| -> Vec<serde_json::Value> {
         containers.iter().map(|container| serde_json::json!({"name": container.name, "resources": container.resources})).collect()
     };
-    let sidecars: Vec<Container> = init_containers(pod).iter().filter(|container| is_sidecar(container)).cloned().collect();
     let mut out = serde_json::Map::new();
-    if !sidecars.is_empty() {
-        out.insert("initContainers".into(), list(&sidecars).into());
+    if !init_containers(pod).is_empty() {
+        out.insert("initContainers".into(), list(init_containers(pod)).into());
     }
     out.insert("containers".into(), list(regular_containers(pod)).into());
     out.insert("generation".into(), cause.generation.unwrap_or(0).into());
@@ -211,7 +213,7 @@ mod tests {
         let given = Sizes::of(&pod(&small, json!([])));
         let check = |resources: Value, policy: &Value, expected: Change| {
             let pod = pod(&resources, policy.clone());
-            assert_eq!(change(&regular_containers(&pod)[0], given.containers.get("a")), expected, "{resources} {policy}");
+            assert_eq!(change(&pod, &regular_containers(&pod)[0], &given), expected, "{resources} {policy}");
         };
         let policy = json!([{"resourceName": "cpu", "restartPolicy": "NotRequired"}, {"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
         let more_cpu = json!({"requests": {"cpu": "200m", "memory": "64Mi"}, "limits": {"memory": "64Mi"}});
@@ -220,7 +222,8 @@ mod tests {
         check(more_cpu.clone(), &policy, Change::InPlace);
         check(more_memory.clone(), &policy, Change::Restart);
         check(more_memory, &json!([]), Change::InPlace);
-        assert_eq!(change(&regular_containers(&pod(&more_cpu, policy))[0], None), Change::None);
+        let unknown = pod(&more_cpu, policy);
+        assert_eq!(change(&unknown, &regular_containers(&unknown)[0], &Sizes::default()), Change::None);
     }
 
     #[test]

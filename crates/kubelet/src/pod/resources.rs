@@ -55,7 +55,7 @@ pub fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a Quantity> {
 
 /// `Guaranteed`, `Burstable` or `BestEffort` (pkg/apis/core/v1/helper/qos).
 pub fn qos(pod: &Pod) -> &'static str {
-    if let Some(resources) = &spec(pod).resources {
+    if let Some(resources) = spec(pod).resources.as_ref().filter(|resources| resources.requests.is_some() || resources.limits.is_some()) {
         return class([resources].into_iter());
     }
     let none = ResourceRequirements::default();
@@ -100,12 +100,20 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> 
         "Guaranteed" => -997,
         "BestEffort" => 1000,
         _ => {
-            let request = units(request(container, "memory"));
-            let score = 1000 - (1000 * request) / memory_capacity.max(1);
+            let score = 1000 - protected_memory(pod, container).saturating_mul(1000) / memory_capacity.max(1);
             // 1000 - 997 keeps a burstable container above every guaranteed one, 999 below every best-effort one.
             score.clamp(3, 999)
         }
     }
+}
+
+/// The container's request plus an equal share of the rest of the pod's. A sidecar must not be killed before all the containers that it serves.
+fn protected_memory(pod: &Pod, container: &Container) -> i64 {
+    let own = |container: &Container| units(request(container, "memory"));
+    let whole = units(of(spec(pod).resources.as_ref().and_then(|resources| resources.requests.as_ref()), "memory"));
+    let share = (whole - sum(pod, own)).max(0) / (init_containers(pod).len() + regular_containers(pod).len()).max(1) as i64;
+    let floor = regular_containers(pod).iter().map(own).min().filter(|_| is_sidecar(container));
+    own(container).max(floor.unwrap_or(0)) + share
 }
 
 /// Static, mirror, or of a system priority class.
@@ -115,13 +123,14 @@ pub fn is_critical(pod: &Pod) -> bool {
 
 /// The container's cgroup values.
 pub fn to_cri(pod: &Pod, container: &Container, rules: &Rules) -> pb::LinuxContainerResources {
-    let (request_cpu, limit_cpu) = (request(container, "cpu"), limit(container, "cpu"));
+    let inheriting = super::pod_level::inherit(spec(pod).resources.as_ref(), container);
+    let (request_cpu, limit_cpu) = (request(container, "cpu"), limit(&inheriting, "cpu"));
     let shares = match (request_cpu, limit_cpu) {
         (None, Some(limit)) => cpu_shares(millis(Some(limit))),
         (request, _) => cpu_shares(millis(request)),
     };
     let quota = rules.cpu_period_us.map_or(0, |period| cpu_quota(millis(limit_cpu), period));
-    let memory_limit = units(limit(container, "memory"));
+    let memory_limit = units(limit(&inheriting, "memory"));
     let mut out = pb::LinuxContainerResources {
         cpu_shares: shares,
         cpu_quota: quota,

@@ -75,6 +75,7 @@ async fn user_namespace(context: &Context, pod: &Pod) -> Result<Option<pb::UserN
         let who = if handler.is_empty() { "runtime".to_owned() } else { format!("RuntimeClass handler {handler:?}") };
         return Err(format!("can't set `spec.hostUsers: false`, {who} does not support user namespaces"));
     }
+    let _shield = context.shields.raise(uid(pod)).await;
     let (root, uid) = (context.settings.root_dir.clone(), uid(pod).to_owned());
     run_blocking(move || user_namespace::of_pod(&root, &uid)).await.map(Some)
 }
@@ -124,6 +125,7 @@ async fn try_container(
     // An older runtime does not know that field, and stumbles over the mount without a path.
     let hint =
         if config.mounts.iter().any(|mount| mount.image.is_some()) { " (volumes of type image need containerd 2.1 or newer)" } else { "" };
+    let shield = context.shields.raise(uid(pod)).await;
     let id = context
         .cri
         .create_container(place.sandbox_id, config, place.sandbox_config.clone())
@@ -133,6 +135,7 @@ async fn try_container(
     context.cri.start_container(&id).await.map_err(|error| Failure::new("RunContainerError", error.to_string()))?;
     context.event(pod, Some(field), EventType::Normal, "Started", format!("Started container {}", container.name));
     link_log(context, pod, container, &id, log_path).await;
+    drop(shield);
     post_start(context, pod, container, field, &id, place).await
 }
 
@@ -216,6 +219,7 @@ async fn configure(
     crate::cpus::add(context, pod, &container.name, &mut config);
     crate::claims::add(context, pod, container, &mut config);
     crate::devices::add(context, pod, &container.name, &mut config).await?;
+    let _shield = context.shields.raise(uid(pod)).await;
     run_blocking(move || jobs.into_iter().try_for_each(FileJob::run)).await?;
     Ok(config)
 }

@@ -5,7 +5,7 @@ use api::core::v1::{ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodStatus
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::container_status::Input;
-use super::{api_status, init_containers, is_sidecar, is_static, is_terminal_phase, phase, resources, rounds, spec};
+use super::{api_status, init_containers, is_sidecar, is_static, is_terminal_phase, phase, pod_level, resources, rounds, spec};
 
 /// Condition types that the kubelet owns; all others are kept as they are.
 pub const OWNED: [&str; 8] = [
@@ -101,6 +101,11 @@ pub fn generate(input: &Input<'_>, verdict: Option<&Verdict>, node: &NodeView<'_
         qos_class: Some(resources::qos(pod).to_owned()),
         nominated_node_name: old.nominated_node_name.clone(),
         resource_claim_statuses: old.resource_claim_statuses.clone(),
+        allocated_resources: pod_level::requests(pod),
+        resources: match input.resize.progress {
+            Some(_) => pod_level::totals(&input.resize.given.put_on(pod)),
+            None => pod_level::totals(pod),
+        },
         ..PodStatus::default()
     };
     set_addresses(input, node, &mut status);

@@ -4,12 +4,14 @@
 mod act;
 mod resize;
 mod supervise;
+mod terminate;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::core::v1::Pod;
+use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
@@ -17,7 +19,7 @@ use super::container_status::{Input, Reasons};
 use super::resize::{Cause, Resize, Sizes};
 use super::restart::{INITIAL_BACKOFF, RestartBackoff};
 use super::status::{NodeView, Verdict, generate};
-use super::{described, from_nanos, is_terminal_phase, kill, uid};
+use super::{Slot, described, from_nanos, is_terminal_phase, uid};
 use crate::context::Context;
 use crate::metrics::Work;
 use crate::probes::{Prober, Results};
@@ -38,6 +40,8 @@ pub struct Desired {
     pub pod: Arc<Pod>,
     /// The pod as the API has it, where it asks for another size.
     pub asked: Option<Arc<Pod>>,
+    /// When `asked` was first set.
+    pub asked_at: tokio::time::Instant,
     pub resize: Resize,
     /// The API (or the manifest folder) does not have the pod any more.
     pub removed: bool,
@@ -66,7 +70,7 @@ impl Shared {
         let (pod, asked) = resize.view(pod);
         let probes = Mutex::new(Results::told(&pod));
         Arc::new(Self {
-            desired: Mutex::new(Desired { pod, asked, resize, removed, verdict: None }),
+            desired: Mutex::new(Desired { pod, asked, asked_at: base::clock::monotonic(), resize, removed, verdict: None }),
             wake: Notify::new(),
             urgent: watch::Sender::new(0),
             runtime: RwLock::default(),
@@ -128,6 +132,9 @@ impl Shared {
                 || (asked.is_none() && desired.resize.pending.is_some());
             if asked.is_none() {
                 desired.resize.pending = None;
+            }
+            if desired.asked.is_none() {
+                desired.asked_at = base::clock::monotonic();
             }
             desired.pod = pod;
             desired.asked = asked;
@@ -277,6 +284,7 @@ impl Worker {
     /// Runs until nothing is left of the pod, here and in the API.
     async fn run(&mut self) {
         let mut urgent = self.shared.urgent.subscribe();
+        let (context, pod_uid) = (self.context.clone(), uid(&self.shared.pod()).to_owned());
         // As upstream tells looks at a pod apart.
         let mut cause = "create";
         loop {
@@ -287,7 +295,7 @@ impl Worker {
             let hurried = !matches!(self.phase, Phase::Terminated);
             let next = tokio::select! {
                 next = self.step() => next,
-                _ = urgent.changed(), if hurried => continue,
+                () = urgent.changed().then(|_| context.shields.lowered(&pod_uid)), if hurried => continue,
             };
             self.context.cri.meters.operation(Work::PodSync, operation, start.elapsed());
             cause = match next {
@@ -336,6 +344,7 @@ impl Worker {
         match runtime::inspect(&self.context.cri, uid(pod), &known).await {
             Ok(mut fresh) => {
                 if fresh.containers.iter().any(|record| just_ended(record, &known)) {
+                    fresh.containers.iter().filter(|record| just_ended(record, &known)).for_each(|record| self.count_exit(pod, record));
                     let known = known.clone();
                     fresh = run_blocking(move || {
                         fresh.containers.iter_mut().filter(|record| just_ended(record, &known)).for_each(add_last_words);
@@ -354,7 +363,28 @@ impl Worker {
         }
     }
 
-    /// Computes the status and hands it on; returns its phase.
+    fn count_exit(&self, pod: &Pod, record: &runtime::ContainerRecord) {
+        let container_type = match super::find_container(pod, &record.name) {
+            Some((_, Slot::Init(_), _)) => "init_container",
+            Some((_, Slot::Ephemeral(_), _)) => "ephemeral_container",
+            _ => "container",
+        };
+        // The previous kubelet has counted earlier exits.
+        let age_ms = u128::try_from(base::clock::unix_ms() - record.finished_ns / 1_000_000).unwrap_or(0);
+        if age_ms <= self.since.elapsed().as_millis() {
+            self.context.cri.meters.terminated(container_type, record.exit_code, &record.reason);
+        }
+    }
+
+    fn add_device_health(&self, pod: &Pod, status: &mut api::core::v1::PodStatus) {
+        for status in status.container_statuses.iter_mut().flatten() {
+            let Some(container) = super::regular_containers(pod).iter().find(|container| container.name == status.name) else { continue };
+            let all = [self.context.devices.health(uid(pod), &status.name), self.context.claims.health(pod, container)].concat();
+            status.allocated_resources_status = Some(all).filter(|all| !all.is_empty());
+        }
+    }
+
+    /// Computes and reports the status. Returns the phase, even one that is not reported yet.
     fn publish(&self, pod: &Arc<Pod>, runtime: &RuntimePod) -> String {
         let probes = self.shared.probe_results();
         // Our own latest word is newer than the informer's copy: transition times and restart counts follow it.
@@ -375,8 +405,14 @@ impl Worker {
         };
         let host_ips = self.context.machine.read().addresses.clone();
         let node = NodeView { host_ips: &host_ips, now: super::api_now() };
-        let status = generate(&input, self.verdict.as_ref(), &node);
+        let mut status = generate(&input, self.verdict.as_ref(), &node);
+        self.add_device_health(pod, &mut status);
         let phase = status.phase.clone().unwrap_or_default();
+        // A terminal phase releases the pod's resources and claims to other pods. A verdict is not held back, because only the API persists it.
+        let is_busy = runtime.has_running() || self.context.claims.needs_unprepare(uid(pod));
+        if is_terminal_phase(Some(&phase)) && is_busy && self.verdict.is_none() {
+            status.phase = super::api_status(&newest).phase.clone().or_else(|| Some("Pending".into()));
+        }
         if phase == "Running" && matches!(super::api_status(&newest).phase.as_deref(), None | Some("Pending")) {
             self.context.cri.meters.took(Work::PodStart, self.since.elapsed());
         }
@@ -411,110 +447,6 @@ impl Worker {
             (next, _) => next,
         }
     }
-
-    async fn terminate(&mut self, desired: &Desired) -> Next {
-        let pod = &desired.pod;
-        self.prober.stop();
-        let runtime = match self.inspect(pod).await {
-            Ok(runtime) => runtime,
-            Err(next) => return next,
-        };
-        if !desired.removed {
-            self.publish(pod, &runtime);
-        }
-        let grace = match &desired.verdict {
-            Some((_, Some(grace))) => *grace,
-            _ if pod.spec.is_none() => kill::recorded_grace(&runtime),
-            _ => kill::pod_grace(pod),
-        };
-        if let Err(cause) = kill::pod(&self.context, pod, &runtime, grace).await {
-            tracing::warn!(pod = described(pod), cause, "cannot stop the pod; retrying");
-            self.context.event(pod, None, client::EventType::Warning, "FailedKillPod", format!("error killing pod: {cause}"));
-            return Next::Wait(SHORT_RETRY);
-        }
-        let runtime = match self.inspect(pod).await {
-            Ok(runtime) if runtime.has_running() => return Next::Wait(SHORT_RETRY),
-            Ok(runtime) => runtime,
-            Err(next) => return next,
-        };
-        self.terminal = true;
-        self.shared.end();
-        crate::devices::release(&self.context, uid(pod));
-        self.context.cpus.release(uid(pod)).await;
-        if !desired.removed {
-            self.publish(pod, &runtime);
-        }
-        self.phase = Phase::Terminated;
-        Next::Again
-    }
-
-    /// Nothing runs: volumes and cgroups go, then the API object, then what the runtime still keeps.
-    async fn clean_up(&mut self, desired: &Desired) -> Next {
-        let pod = &desired.pod;
-        if let Err(cause) = crate::claims::unprepare(&self.context, uid(pod)).await {
-            tracing::warn!(pod = described(pod), cause, "cannot unprepare the pod's resource claims; retrying");
-            return Next::Wait(SHORT_RETRY);
-        }
-        if self.mounted.is_worked_on() {
-            return Next::Wait(Duration::from_millis(100));
-        }
-        if let Err(cause) = crate::volumes::tear_down(&self.context, uid(pod)).await {
-            tracing::warn!(pod = described(pod), cause, "cannot unmount the pod's volumes; retrying");
-            return Next::Wait(SHORT_RETRY);
-        }
-        self.context.objects.forget(uid(pod));
-        self.context.tokens.forget(uid(pod));
-        self.context.certificates.forget(uid(pod));
-        self.context.cgroups.remove_pod(pod).await;
-        let deleted = pod.metadata.deletion_timestamp.is_some();
-        if !desired.removed
-            && let Err(error) = self.finish_in_api(pod, deleted).await
-        {
-            tracing::warn!(pod = described(pod), error = crate::objects::api_text(&error), "cannot write the pod's final status; retrying");
-            return Next::Wait(SHORT_RETRY);
-        }
-        let stays = !desired.removed && !deleted;
-        // An evicted pod has to give back its layers and logs. How its containers ended is in the API by now.
-        let is_evicted = self.context.statuses.get(uid(pod)).is_some_and(|status| status.reason.as_deref() == Some("Evicted"));
-        if stays && !is_evicted {
-            self.phase = Phase::Finished;
-            return Next::Again;
-        }
-        if let Err(error) = self.remove_from_runtime().await {
-            tracing::warn!(pod = described(pod), %error, "cannot remove the pod's containers; retrying");
-            return Next::Wait(SHORT_RETRY);
-        }
-        let (context, of_pod) = (self.context.clone(), pod.clone());
-        run_blocking(move || remove_dirs(&context, &of_pod)).await;
-        *self.shared.runtime.write() = Arc::default();
-        if stays {
-            self.phase = Phase::Finished;
-            return Next::Again;
-        }
-        self.context.statuses.forget(uid(pod));
-        let of_pod = ("pod_uid".to_owned(), uid(pod).to_owned());
-        self.context.probe_totals.lock().retain(|labels, _| !labels.contains(&of_pod));
-        Next::Done
-    }
-
-    async fn finish_in_api(&self, pod: &Pod, deleted: bool) -> Result<(), kube::Error> {
-        if super::is_static(pod) {
-            return Ok(());
-        }
-        self.context.statuses.write(uid(pod)).await?;
-        if deleted { crate::status_manager::delete(&self.context.client, pod).await } else { Ok(()) }
-    }
-
-    async fn remove_from_runtime(&self) -> Result<(), runtime::CriError> {
-        let runtime = self.shared.runtime();
-        for record in &runtime.containers {
-            self.context.cri.remove_container(&record.id).await?;
-        }
-        for sandbox in &runtime.sandboxes {
-            self.context.cri.remove_sandbox(&sandbox.id).await?;
-        }
-        Ok(())
-    }
 }
 
 /// Our own conditions from `latest`, everybody else's from the API.
@@ -546,17 +478,6 @@ pub fn deadline_left(pod: &Pod, now: jiff::Timestamp) -> Option<Duration> {
     let start = super::api_status(pod).start_time.as_ref()?.0;
     let end = start.as_second().saturating_add(seconds);
     Some(Duration::from_secs(u64::try_from(end - now.as_second()).unwrap_or(0)))
-}
-
-fn remove_dirs(context: &Context, pod: &Pod) {
-    let logs = super::sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod);
-    for folder in [crate::paths::pod(&context.settings.root_dir, uid(pod)), logs] {
-        match std::fs::remove_dir_all(&folder) {
-            Ok(()) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(folder = %folder.display(), %error, "cannot remove a pod's directory"),
-        }
-    }
 }
 
 /// When a container's last run ended, for its backoff; a container that never ran failed when it was made.

@@ -74,11 +74,12 @@ pub struct Prober {
     context: Arc<Context>,
     shared: Arc<Shared>,
     running: HashMap<(String, Kind), base::Tasks>,
+    only_readiness: bool,
 }
 
 impl Prober {
     pub fn new(context: Arc<Context>, shared: Arc<Shared>) -> Self {
-        Self { context, shared, running: HashMap::new() }
+        Self { context, shared, running: HashMap::new(), only_readiness: false }
     }
 
     /// Starts the probes of containers that run, ends those of containers that do not.
@@ -108,7 +109,7 @@ impl Prober {
 
     fn start(&mut self, pod: &Arc<Pod>, container: &Container, record: &ContainerRecord, runtime: &RuntimePod, kind: Kind, probe: &Probe) {
         let key = (record.id.clone(), kind);
-        if self.running.contains_key(&key) {
+        if self.running.contains_key(&key) || self.only_readiness && kind != Kind::Readiness {
             return;
         }
         let host_network = spec(pod).host_network.unwrap_or(false);
@@ -130,6 +131,12 @@ impl Prober {
         let tasks = self.context.tasks.child();
         tasks.spawn("probe", worker::run(job));
         self.running.insert(key, tasks);
+    }
+
+    /// For a terminating pod, whose containers are not restarted any more.
+    pub fn keep_only_readiness(&mut self) {
+        self.only_readiness = true;
+        self.running.extract_if(|(_, kind), _| *kind != Kind::Readiness).for_each(|(_, tasks)| tasks.stop());
     }
 
     /// Ends all probes.

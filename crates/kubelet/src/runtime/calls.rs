@@ -19,7 +19,7 @@ pub async fn ask<C: Call>(channel: &Channel, request: C) -> Result<Response<C::A
     wire::unary(&mut ready(channel).await?, Request::new(request), PathAndQuery::from_static(C::PATH)).await
 }
 
-pub(super) async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
+pub(crate) async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     let mut client = Grpc::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     client.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
     Ok(client)

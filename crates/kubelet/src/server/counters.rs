@@ -158,6 +158,12 @@ impl Groups {
     }
 
     /// Those in the group and in the groups right below it: a pod's are in its containers.
+    /// The processes in the containers of a pod's cgroup.
+    pub fn pids(&self, pod: &str) -> Vec<i32> {
+        let lists: String = self.below(pod).iter().map(|group| text(self.folder("memory", group).join("cgroup.procs"))).collect();
+        lists.lines().filter_map(|line| line.parse().ok()).collect()
+    }
+
     fn processes(&self, path: &str) -> u64 {
         let groups = std::iter::once(path.to_owned()).chain(if path == "/" { Vec::new() } else { self.below(path) });
         groups.map(|group| text(self.folder("memory", &group).join("cgroup.procs")).lines().count() as u64).sum()

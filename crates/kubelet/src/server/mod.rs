@@ -4,7 +4,7 @@ pub mod answers;
 pub mod attach;
 pub mod auth;
 mod cadvisor;
-mod counters;
+pub(crate) mod counters;
 pub mod images;
 pub mod logs;
 pub mod metrics;

@@ -14,7 +14,9 @@ use crate::context::Context;
 use crate::files;
 
 const SOCKET: &str = "pause.sock";
-const ACK_TIMEOUT: Duration = Duration::from_secs(5);
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a pause waits for operations in flight, such as a container start.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps the pod workers paused until it is dropped.
 pub struct Pause {
@@ -54,6 +56,9 @@ async fn accept(context: &Arc<Context>) -> io::Result<()> {
 async fn hold(context: Arc<Context>, mut connection: UnixStream) {
     tracing::info!("pausing pod workers: the node is being stopped");
     context.pauses.send_modify(|count| *count += 1);
+    if tokio::time::timeout(DRAIN_TIMEOUT, context.shields.all_lowered()).await.is_err() {
+        tracing::warn!("cancelling pod operations that did not complete in time");
+    }
     if connection.write_u8(0).await.is_ok() {
         while connection.read_u8().await.is_ok() {}
     }

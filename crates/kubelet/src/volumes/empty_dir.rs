@@ -20,7 +20,8 @@ pub enum Medium {
 
 pub(super) fn plan(pod: &Pod, source: &EmptyDirVolumeSource) -> Result<Job, String> {
     let limit = source.size_limit.as_ref().map(|quantity| crate::pod::resources::units(Some(quantity)));
-    let size_bytes = limit.and_then(|bytes| u64::try_from(bytes).ok()).filter(|bytes| *bytes > 0);
+    let of_pod = crate::pod::resources::pod_limit_milli(pod, "memory").map(|milli| milli / 1000);
+    let size_bytes = limit.into_iter().chain(of_pod).filter_map(|bytes| u64::try_from(bytes).ok()).filter(|bytes| *bytes > 0).min();
     Ok(Job::EmptyDir(match source.medium.as_deref().unwrap_or_default() {
         "" => Medium::Disk,
         "Memory" => Medium::Memory(size_bytes),
@@ -56,6 +57,7 @@ pub fn set_up(path: &Path, medium: Medium) -> io::Result<()> {
         Medium::Memory(size_bytes) => host::mounts::mount_tmpfs(path, size_bytes)?,
         Medium::HugePages(page_bytes) => host::mounts::mount_hugetlbfs(path, page_bytes)?,
     }
-    // Explicitly, because of the umask.
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o777))
+    // Explicitly, because of the umask. A tmpfs keeps its sticky bit, as upstream.
+    let mode = if matches!(medium, Medium::Memory(_)) { 0o1777 } else { 0o777 };
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }

@@ -27,6 +27,8 @@ pub fn set_group_once(root: &Path, group: Option<i64>, on_mismatch: bool, refusa
 /// Sets the group and its rights on everything below `root`. `on_mismatch`: only when the root has other ones.
 fn set_group(root: &Path, group: Option<i64>, on_mismatch: bool, refusal: Refusal) -> io::Result<()> {
     let Some(group) = group_id(group) else { return Ok(()) };
+    // A local volume's path may be a symlink. Those inside the volume are never followed.
+    let root = &std::fs::canonicalize(root)?;
     if on_mismatch {
         let meta = std::fs::symlink_metadata(root)?;
         if meta.gid() == group && meta.mode() & 0o2070 == 0o2070 {
@@ -100,5 +102,17 @@ mod tests {
         };
         assert_eq!(mode_after(0o600), 0o660);
         assert_eq!(mode_after(0o600), 0o600);
+    }
+
+    #[test]
+    fn only_the_roots_symlink_is_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let [volume, link, outside] = ["volume", "link", "outside"].map(|name| dir.path().join(name));
+        for (directory, link) in [(&volume, &link), (&outside, &volume.join("escape"))] {
+            crate::files::ensure_dir(directory, 0o700).unwrap();
+            std::os::unix::fs::symlink(directory, link).unwrap();
+        }
+        set_group(&link, Some(volume.metadata().unwrap().gid().into()), true, Refusal::Fails).unwrap();
+        assert_eq!([volume, outside].map(|path| path.metadata().unwrap().mode() & 0o7777), [0o2770, 0o700]);
     }
 }

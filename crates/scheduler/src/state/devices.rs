@@ -38,6 +38,15 @@ pub fn claim_id(claim: &ResourceClaim) -> &str {
 /// On a claim that was made from a template: which of the pod's claims it is.
 const POD_CLAIM: &str = "resource.kubernetes.io/pod-claim-name";
 
+/// A status entry without a claim name means that the pod needs no claim for that template.
+pub fn needed_claims(pod: &KnownPod) -> impl Iterator<Item = &PodResourceClaim> {
+    let statuses = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.as_deref()).unwrap_or_default();
+    pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten()).filter(move |claim| {
+        claim.resource_claim_name.is_some()
+            || !statuses.iter().any(|status| status.name == claim.name && status.resource_claim_name.is_none())
+    })
+}
+
 impl Devices {
     /// The class whose devices the extended resource stands for: the newest of those that name it (KEP-5004).
     pub fn class_of(&self, resource: &str) -> Option<&Arc<DeviceClass>> {
@@ -60,7 +69,7 @@ impl Devices {
     /// The pod's claims by the names that it gives them; the error is one that is not there.
     pub fn of_pod<'p>(&self, pod: &'p KnownPod) -> Result<Vec<Arc<ResourceClaim>>, &'p PodResourceClaim> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let wanted = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+        let wanted = needed_claims(pod);
         let mut made: Option<HashMap<String, Arc<ResourceClaim>>> = None;
         let mut find = |wanted: &PodResourceClaim| match &wanted.resource_claim_name {
             Some(name) => self.claims.get(namespace, name).cloned(),

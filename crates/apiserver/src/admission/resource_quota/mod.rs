@@ -10,8 +10,8 @@ use std::sync::Arc;
 use api::StatusError;
 use api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use api::quantity::Amount;
-use api::quota::{self, Scoped, Usage};
-use api::resource::v1::ResourceClaim;
+use api::quota::{self, Scoped, Usage, devices};
+use api::resource::v1::{DeviceClass, ResourceClaim};
 use base::Boxed;
 
 pub use self::ledger::Charge;
@@ -36,7 +36,7 @@ impl ResourceQuotas {
         let quotas: Vec<Arc<ResourceQuota>> = self.objects.list(Some(request.namespace));
         let matters = !quotas.is_empty() || !self.configuration.is_empty();
         let Some(new) = request.new_object().filter(|_| matters) else { return Ok(Vec::new()) };
-        let delta = added(request, new);
+        let delta = added(&self.objects, request, new);
         self.configuration.check(request, scoped(new), &delta, &quotas)?;
         let mut charges = Vec::new();
         for quota in quotas {
@@ -54,7 +54,7 @@ impl ResourceQuotas {
             }
             // What an update brings into a scope has not been counted there.
             let enters = request.old_object().is_some_and(|old| !quota::chooses(spec, scoped(old)));
-            let delta = if enters { usage(request, new) } else { delta.clone() };
+            let delta = if enters { usage(&self.objects, request, new) } else { delta.clone() };
             if delta.keys().any(|name| hard.contains(&name.as_str())) {
                 charges.push((name.to_owned(), delta));
             }
@@ -82,7 +82,7 @@ fn scoped(object: &dyn kinds::Object) -> Scoped<'_> {
     object.get::<Pod>().map(Scoped::Pod).or(object.get::<PersistentVolumeClaim>().map(Scoped::Claim)).unwrap_or(Scoped::Other)
 }
 
-fn usage(request: &AdmissionRequest<'_>, object: &dyn kinds::Object) -> Usage {
+fn usage(objects: &Objects, request: &AdmissionRequest<'_>, object: &dyn kinds::Object) -> Usage {
     if let Some(pod) = object.get::<Pod>() {
         return quota::pod(pod, base::clock::now());
     }
@@ -90,7 +90,11 @@ fn usage(request: &AdmissionRequest<'_>, object: &dyn kinds::Object) -> Usage {
         return quota::service(service);
     }
     if let Some(claim) = object.get::<ResourceClaim>() {
-        return quota::resource_claim(claim);
+        let namespace = Some(request.namespace);
+        let pod = devices::owner(claim).and_then(|owner| objects.get::<Pod>(namespace, &owner.name));
+        let pod = pod.filter(|pod| devices::is_covered(claim, pod, &objects.list::<ResourceClaim>(namespace)));
+        let charged = pod.map(|pod| quota::pod(&pod, base::clock::now())).unwrap_or_default();
+        return devices::usage(claim, &objects.list::<DeviceClass>(None), &charged);
     }
     match object.get::<PersistentVolumeClaim>() {
         Some(claim) => quota::claim(claim),
@@ -99,10 +103,10 @@ fn usage(request: &AdmissionRequest<'_>, object: &dyn kinds::Object) -> Usage {
 }
 
 /// What an update frees is found by the controller.
-fn added(request: &AdmissionRequest<'_>, new: &dyn kinds::Object) -> Usage {
-    let mut delta = usage(request, new);
+fn added(objects: &Objects, request: &AdmissionRequest<'_>, new: &dyn kinds::Object) -> Usage {
+    let mut delta = usage(objects, request, new);
     if let Some(old) = request.old_object() {
-        for (name, amount) in usage(request, old) {
+        for (name, amount) in usage(objects, request, old) {
             *delta.entry(name).or_insert(Amount::from_int(0, amount.format())) -= amount;
         }
         delta.retain(|_, amount| amount.sign() > 0);

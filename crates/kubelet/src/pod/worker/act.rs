@@ -55,6 +55,8 @@ impl Worker {
 
     /// Folders, cgroup and volumes of the pod; also brings changed config maps and renewed tokens to its volumes.
     async fn prepare(&mut self, pod: &Arc<Pod>, runtime: &RuntimePod) -> Result<(), Next> {
+        // Work on the blocking pool outlives a cancellation, and would recreate what the cleanup has removed.
+        let shield = self.context.shields.raise(uid(pod)).await;
         if let Err(cause) = start::make_pod_dirs(&self.context, pod).await {
             tracing::warn!(pod = described(pod), cause, "cannot create the pod's directories");
             self.context.event(pod, None, EventType::Warning, "Failed", format!("error: {cause}"));
@@ -72,6 +74,7 @@ impl Worker {
             self.context.event(pod, None, EventType::Warning, "FailedCreatePodContainer", note);
             return Err(Next::Wait(RETRY));
         }
+        drop(shield);
         self.prepare_devices(pod, runtime.ready_sandbox().is_some()).await?;
         let errors;
         (self.mounted, errors) = volumes::set_up(&self.context, pod, &self.mounted).await;
@@ -79,6 +82,11 @@ impl Worker {
             tracing::warn!(pod = described(pod), volume = error.volume, cause = error.cause, "a volume cannot be set up");
             let note = format!("MountVolume.SetUp failed for volume {:?} : {}", error.volume, error.cause);
             self.context.event(pod, None, EventType::Warning, "FailedMount", note);
+        }
+        if let Some(error) = errors.iter().find(|error| error.cause == crate::csi::ATTACH_LIMIT && runtime.sandboxes.is_empty()) {
+            // Failing lets the pod's controller create a replacement on another node.
+            let message = format!("Pod was rejected: volume {:?}: {}", error.volume, error.cause);
+            self.shared.stop_with(Verdict::new("VolumeAttachmentLimitExceeded", message), None);
         }
         // With what it had before, as when a Secret was deleted or the API is away, a pod goes on and its containers are restarted.
         if errors.iter().all(|error| self.mounted.get(&error.volume).is_some()) { Ok(()) } else { Err(Next::Wait(SHORT_RETRY)) }
@@ -186,6 +194,7 @@ impl Worker {
     /// The sandbox's id and addresses.
     async fn make_sandbox(&self, pod: &Pod, config: &container_api::cri::PodSandboxConfig) -> Result<(String, Vec<String>), String> {
         let handler = start::runtime_handler(&self.context, pod).await?;
+        let _shield = self.context.shields.raise(uid(pod)).await;
         let id = self.context.cri.run_sandbox(config.clone(), handler).await.map_err(|error| error.to_string())?;
         let sandbox = self.context.cri.sandbox(&id).await.map_err(|error| error.to_string())?;
         let ips = sandbox.ok_or_else(|| format!("sandbox {id} vanished after its start"))?.ips;

@@ -7,7 +7,8 @@ use client::EventType;
 use host::cgroups::Limits;
 
 use super::super::plan::Plan;
-use super::super::resize::{Cause, Resource, Sizes, note};
+use super::super::pod_level::inherit;
+use super::super::resize::{Cause, Change, Resource, Sizes, change, note};
 use super::super::resources::{limit, to_cri, units};
 use super::super::{container_at, described, slots, spec, uid};
 use super::{Next, RETRY, Worker};
@@ -18,6 +19,10 @@ impl Worker {
     /// Memory before CPU, and of each what grows before what shrinks, the pod's group around its containers. What fails is tried again from there.
     pub(super) async fn resize(&mut self, pod: &Arc<Pod>, runtime: &RuntimePod, plan: &Plan) -> Result<(), Next> {
         let resize = self.shared.desired().resize;
+        if Sizes::of(pod) != resize.granted {
+            // Another size was granted after this step began.
+            return Err(Next::Again);
+        }
         // A container whose size needs a restart is given it when it starts; only the pod's group is ahead of it.
         if plan.resize.is_empty() && Sizes::of(pod) == resize.given {
             return self.finish_resize(pod).await;
@@ -29,7 +34,8 @@ impl Worker {
             .filter_map(|(container, _)| Some((container.clone(), runtime.container(&container.name)?.id.clone())))
             .collect();
         let resting = slots(pod).filter_map(|slot| container_at(pod, slot)).map(|(container, _)| container);
-        let resting = resting.filter(|container| !runtime.container(&container.name).is_some_and(ContainerRecord::is_running)).collect();
+        let is_running = |container: &Container| runtime.container(&container.name).is_some_and(ContainerRecord::is_running);
+        let resting = resting.filter(|container| !is_running(container) || change(pod, container, &resize.given) == Change::None).collect();
         if let Err(message) = self.try_resize(pod, &containers, resting).await {
             tracing::warn!(pod = described(pod), message, "cannot resize the pod; retrying");
             let before = resize.progress.unwrap_or_default();
@@ -48,18 +54,24 @@ impl Worker {
         if done && plan.kill.is_empty() && plan.start.is_empty() { Err(Next::Again) } else { Ok(()) }
     }
 
-    /// `resting`: containers that get their size when they start, if they ever do.
+    /// `resting`: containers that need no update, or get their size when they start.
     async fn try_resize(&self, pod: &Pod, containers: &[(Container, String)], resting: Vec<Container>) -> Result<(), String> {
         let before = self.shared.desired().resize.given.put_on(pod);
         let (now, next) = (self.context.cgroups.pod_limits(&before), self.context.cgroups.pod_limits(pod));
         self.check_memory(pod, containers, &now, &next).await?;
+        let _shield = self.context.shields.raise(uid(pod)).await;
         for resource in Resource::ALL {
+            // Containers inherit pod-level limits, so those also advance one resource at a time.
+            let mut sizes = Sizes::of(pod);
+            sizes.pod = sizes.pod.map(|wanted| resource.taken_from(&self.shared.desired().resize.given.pod.unwrap_or_default(), &wanted));
+            let step = sizes.put_on(pod);
             let group = |growing: bool| self.context.cgroups.limit_pod(pod, resource.limits(&now, &next, growing));
             group(true).await.map_err(|error| error.to_string())?;
             for (container, id) in in_order(containers, &before, resource) {
-                self.resize_container(pod, container, id, resource).await?;
+                self.resize_container(&step, container, id, resource).await?;
             }
             group(false).await.map_err(|error| error.to_string())?;
+            self.shared.resized(|resize| resize.given.pod = sizes.pod);
         }
         self.shared.resized(|resize| {
             resize.given.pod.clone_from(&spec(pod).resources);
@@ -72,12 +84,13 @@ impl Worker {
 
     /// One resource of one container: the others stay as they were given.
     async fn resize_container(&self, pod: &Pod, container: &Container, id: &str, resource: Resource) -> Result<(), String> {
-        let given = self.shared.desired().resize.given.containers.get(&container.name).cloned().unwrap_or_default();
+        let sizes = self.shared.desired().resize.given;
+        let given = sizes.containers.get(&container.name).cloned().unwrap_or_default();
         let size = resource.taken_from(&given, container.resources.as_ref().unwrap_or(&given));
-        if size == given {
+        let container = Container { resources: Some(size.clone()), ..container.clone() };
+        if size == given && change(pod, &container, &sizes) == Change::None {
             return Ok(());
         }
-        let container = Container { resources: Some(size.clone()), ..container.clone() };
         let rules = self.context.rules();
         let mut resources = to_cri(pod, &container, &rules);
         // Zero would leave a limit that is gone where it is.
@@ -107,7 +120,7 @@ impl Worker {
         }
         let stats = self.context.cri.container_stats().await.map_err(|error| error.to_string())?;
         for (container, id) in containers {
-            let bytes = u64::try_from(units(limit(container, "memory"))).unwrap_or(0);
+            let bytes = u64::try_from(units(limit(&inherit(spec(pod).resources.as_ref(), container), "memory"))).unwrap_or(0);
             let own = stats.iter().find(|stat| stat.attributes.as_ref().is_some_and(|attributes| attributes.id == *id));
             let used = own.and_then(|stat| stat.memory.as_ref()?.usage_bytes).map_or(0, |value| value.value);
             if bytes > 0 && used > bytes {
@@ -125,7 +138,7 @@ impl Worker {
         let Some(cause) = self.shared.desired().resize.progress else { return Ok(()) };
         let cause = Cause { message: String::new(), ..cause };
         self.context.event(pod, None, EventType::Normal, "ResizeCompleted", note("completed", pod, &cause));
-        self.shared.resized(|resize| resize.progress = None);
+        self.shared.resized(|resize| drop(resize.progress.take_if(|_| resize.granted == resize.given)));
         self.remember_size(pod).await;
         Err(Next::Again)
     }

@@ -11,6 +11,7 @@ use futures::FutureExt;
 use super::{Shared, Worker};
 use crate::context::Context;
 use crate::pod::{api_now, described, resources, uid};
+use crate::stop::pause::DRAIN_TIMEOUT;
 
 /// Returns when the pod is gone. A replacement worker adopts the running containers, as after a kubelet restart.
 pub async fn supervise(context: Arc<Context>, shared: Arc<Shared>) {
@@ -30,11 +31,13 @@ pub async fn supervise(context: Arc<Context>, shared: Arc<Shared>) {
 
 impl Worker {
     async fn run_unless_paused(&mut self) {
+        let (context, pod_uid) = (self.context.clone(), uid(&self.shared.pod()).to_owned());
         let mut pauses = self.context.pauses.subscribe();
         loop {
+            let paused = pauses.wait_for(|count| *count > 0).map(drop);
             tokio::select! {
                 biased;
-                () = pauses.wait_for(|count| *count > 0).map(drop) => {}
+                _ = paused.then(|()| tokio::time::timeout(DRAIN_TIMEOUT, context.shields.lowered(&pod_uid))) => {}
                 () = self.run() => return,
             }
             self.prober.stop();

@@ -380,6 +380,8 @@ impl Way<'_, '_> {
             })
         });
         let of_claim = self.claims[claim].spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
+        let is_used = |name: &String| !name.contains('/') || used.iter().any(|choice| choice.name == *name);
+        let of_claim = of_claim.filter(|config| config.requests.as_ref().is_none_or(|names| names.is_empty() || names.iter().any(is_used)));
         let of_claim = of_claim.map(|config| DeviceAllocationConfiguration {
             source: "FromClaim".into(),
             requests: config.requests.clone(),
@@ -393,13 +395,14 @@ impl Way<'_, '_> {
         let mut terms: HashMap<String, NodeSelectorRequirement> = HashMap::new();
         for (_, offer) in self.of_claim(claim) {
             let (device, spec) = (offer.device, &offer.slice.spec);
-            if spec.node_name.is_some() || device.node_name.is_some() || device.binds_to_node == Some(true) {
+            let selector = spec.node_selector.as_ref().or(device.node_selector.as_ref());
+            let by_name = selector.is_some_and(|selector| selector.node_selector_terms.iter().any(|term| term.match_fields.is_some()));
+            if by_name || spec.node_name.is_some() || device.node_name.is_some() || device.binds_to_node == Some(true) {
                 let values = Some(vec![node.name.to_string()]);
                 let field = NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values };
                 let term = NodeSelectorTerm { match_fields: Some(vec![field]), match_expressions: None };
                 return Some(NodeSelector { node_selector_terms: vec![term] });
             }
-            let selector = spec.node_selector.as_ref().or(device.node_selector.as_ref());
             let wanted = selector.into_iter().flat_map(|selector| selector.node_selector_terms.iter().take(1));
             for wanted in wanted.flat_map(|term| term.match_expressions.iter().flatten()) {
                 terms.insert(format!("{wanted:?}"), wanted.clone());

@@ -22,7 +22,7 @@ use crate::framework::{
     ClusterEvent, Events, Filter, Plugin, Points, PostFilter, PreBind, PreFilter, Refusal, Rejection, VolumeWrite, normalize,
 };
 use crate::state::affinity::NodeAffinity;
-use crate::state::devices::claim_id;
+use crate::state::devices::{claim_id, needed_claims};
 use crate::state::{Cache, NodeInfo, PodInfo, groups};
 use allocator::{Search, requests_of};
 use offers::Slices;
@@ -68,6 +68,18 @@ fn earliness(claim: &ResourceClaim, result: &AllocationResult) -> i64 {
     let chosen = requests_of(claim)
         .filter_map(|request| request.first_available.iter().flatten().zip(0i64..).find(|(one, _)| is_given(&request.name, &one.name)));
     chosen.map(|(_, at)| MOST_ALTERNATIVES - at).sum()
+}
+
+/// A missing class is not an error: the pod is unschedulable until the class is created.
+fn check_classes(claim: &ResourceClaim, cluster: &Cache) -> Result<(), String> {
+    for request in requests_of(claim) {
+        let exact = request.exactly.iter().map(|exact| (request.name.clone(), &exact.device_class_name));
+        let others = request.first_available.iter().flatten().map(|one| (format!("{}/{}", request.name, one.name), &one.device_class_name));
+        if let Some((name, class)) = exact.chain(others).find(|(_, class)| cluster.devices.classes.get("", class).is_none()) {
+            return Err(format!("request {name}: device class {class} does not exist"));
+        }
+    }
+    Ok(())
 }
 
 /// What the claims of one pod need of its node.
@@ -128,6 +140,7 @@ impl<'a> Needs<'a> {
                 None => open.push(claim),
             }
         }
+        open.iter().try_for_each(|claim| check_classes(claim, cluster))?;
         // Chosen, but not there yet.
         if pending.iter().any(|(id, ..)| *id == pod.uid) {
             backed.clear();
@@ -182,6 +195,10 @@ impl Filter for Needs<'_> {
         Ok(())
     }
 
+    fn error(&self) -> Option<String> {
+        self.faults.borrow().first().cloned()
+    }
+
     fn reasons(&self, code: u32) -> Vec<Cow<'static, str>> {
         vec![match code {
             ELSEWHERE => "resourceclaim not available on the node".into(),
@@ -193,7 +210,7 @@ impl Filter for Needs<'_> {
 
 /// For whom a claim is reserved: the pod, or its group where that has the same claim for all of its pods (KEP-5729). `at`: the claim's place in the pod.
 fn user_of(at: usize, pod: &PodInfo, cluster: &Cache) -> ResourceClaimConsumerReference {
-    let wanted = pod.pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_ref()?.get(at));
+    let wanted = needed_claims(&pod.pod).nth(at);
     let group = groups::of(&pod.pod).and_then(|key| cluster.groups.get(&key)?.object.clone());
     let is_same = |shared: &PodGroupResourceClaim| {
         wanted.is_some_and(|wanted| {
@@ -284,7 +301,11 @@ impl Plugin for DynamicResources {
             ClusterEvent::NodeAdded(_) | ClusterEvent::VolumesChanged => true,
             // It was never bound: devices that it was promised are free again, and no claim changes to tell of it.
             ClusterEvent::PodLeft(gone) => gone.node_name().is_none() && (has_claims(gone) || !gone.requests.extended.is_empty()),
-            ClusterEvent::NodeUpdated { old, new } => old.metadata.labels != new.metadata.labels,
+            ClusterEvent::NodeUpdated { old, new } => {
+                // A device plugin may now provide the extended resource.
+                let [before, after] = [old, new].map(|node| node.status.as_ref().map(|status| &status.allocatable));
+                old.metadata.labels != new.metadata.labels || before != after
+            }
             _ => false,
         }
     }

@@ -211,3 +211,25 @@ fn nodes_with_earlier_alternatives_score_higher() {
     assert_eq!(scores_of(json!([])), None);
     assert_eq!(scores_of(json!([{"name": "gpu", "resourceClaimName": "one"}])), None);
 }
+
+#[test]
+fn a_cel_error_on_one_node_fails_the_cycle_but_a_missing_class_does_not() {
+    let mut cluster = cluster();
+    for name in ["a", "b"] {
+        let node = json!({"metadata": {"name": name}, "status": {"allocatable": {"pods": "9"}}});
+        cluster.set_node(&Arc::new(serde_json::from_value(node).unwrap()));
+    }
+    cluster.devices.slices.changed(&added(json!({"metadata": {"name": "b"}, "spec": {"driver": "d.example.com", "nodeName": "b",
+        "devices": [{"name": "gpu-0", "attributes": {"fast": {"bool": true}}}],
+        "pool": {"name": "b", "generation": 1, "resourceSliceCount": 1}}})));
+    let profile = crate::config::ConfigFile::default().profiles(&Default::default()).unwrap().remove(0);
+    let pod = Arc::new(pod("p", json!([{"name": "gpu", "resourceClaimName": "one"}])));
+    for (class, is_error, message) in [("gpu", true, "CEL runtime error"), ("none", false, "device class none does not exist")] {
+        let exactly = json!({"deviceClassName": class, "selectors": [{"cel": {"expression": "device.attributes['d.example.com'].fast"}}]});
+        let spec = json!({"devices": {"requests": [{"name": "gpu", "exactly": exactly}]}});
+        cluster.devices.claims.changed(&added(json!({"metadata": {"name": "one", "namespace": "n", "uid": "one"}, "spec": spec})));
+        let mut chance = crate::cycle::Chance { start: &mut 0, random: &mut || 1 };
+        let no_fit = crate::cycle::decide(&profile, &mut cluster, &pod, &mut chance, None).unwrap_err();
+        assert!(no_fit.is_error == is_error && no_fit.message.contains(message), "{no_fit:?}");
+    }
+}

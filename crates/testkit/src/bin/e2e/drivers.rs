@@ -1,6 +1,8 @@
 //! Volumes and devices of others: a CSI driver and a device plugin, played by this program. The test plays the driver's sidecars (provisioner, attacher,
 //! resizer) with kubectl, as they talk to the API alone.
 
+mod dra;
+mod errors;
 mod uncertain;
 
 use std::time::Duration;
@@ -18,6 +20,9 @@ pub const TESTS: &[Test] = &[
     ("drivers::a_pod_gets_a_gpu", devices),
     ("drivers::a_claim_has_a_device", claims),
     ("drivers::uncertain_volumes_and_devices", uncertain::run),
+    ("drivers::csi_errors_and_mount_group", errors::run),
+    ("drivers::life_of_a_dra_driver", dra::run),
+    ("drivers::extended_resource_without_a_plugin", extended_resource),
 ];
 
 const OBJECTS: &str = r#"
@@ -163,6 +168,7 @@ fn devices(cluster: &Cluster) -> Result<()> {
     let given =
         |pod: &str| cluster.exec(pod, &["sh", "-c", "echo $GPUS; head -c 1 /dev/gpu | od -An -tx1"]).map(|text| text.replace('\n', ""));
     ensure!((given("one")?, given("two")?) == ("gpu-1 00".into(), "gpu-0 00".into()), "each its own: {:?}", given("two"));
+    cluster.wait_value(&["pod", "one"], "{.status.containerStatuses[0].allocatedResourcesStatus[0].resources[0].health}", "Healthy", 60)?;
     let why = "{.status.conditions[?(@.type=='PodScheduled')].message}";
     let short = wait::until(Duration::from_secs(10), "the third pod waits", || {
         let message = cluster.jsonpath(&["pod", "three"], why)?;
@@ -175,6 +181,15 @@ fn devices(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["delete", "pod", "two", "three", "--now"])?;
     drop(plugin);
     cluster.wait_value(&["node", "node-1"], counts, "3 0", 20)
+}
+
+fn extended_resource(cluster: &Cluster) -> Result<()> {
+    for capacity in [Some("4"), None] {
+        let patch = json!({"status": {"capacity": {"example.com/dongle": capacity}}}).to_string();
+        cluster.kubectl(&["patch", "node", "node-1", "--subresource=status", "-p", &patch])?;
+        cluster.wait_value(&["node", "node-1"], r"{.status.allocatable.example\.com/dongle}", capacity.unwrap_or_default(), 60)?;
+    }
+    Ok(())
 }
 
 const CLAIMS: &str = r#"

@@ -73,10 +73,13 @@ pub fn repair(binary: &Path) -> Result<()> {
     let (root, run_directory) = (node.host.path("data/containerd"), node.host.path("run"));
     let pause = ctr(&node, &["images", "ls", "name==oxikube.io/pause:1"])?;
     let manifest = pause.split_whitespace().find_map(|word| word.strip_prefix("sha256:")).context("the pause image's digest")?;
+    let running = "{.status.containerStatuses[?(@.state.running)].containerID}";
+    let lost = node.jsonpath(&["pod", "before"], running)?;
     node.host.reboot(&run_directory, 24, &Lans::gateway(0), &Lans::address(0, 1))?;
     truncate_files(root.join("io.containerd.snapshotter.v1.overlayfs/snapshots"))?;
     truncate_files(root.join("io.containerd.content.v1.content/blobs/sha256").join(manifest))?;
     node.start(&[])?;
+    ensure!(node.jsonpath(&["pod", "before"], running)? != lost, "a container of the previous boot is shown as running");
     wait::until(Duration::from_secs(60), "the pod runs again", || node.exec("before", &["true"]))?;
 
     ensure!(listed(&node, APP)?["pinned"] == true, "an image of an earlier release gets a pin");

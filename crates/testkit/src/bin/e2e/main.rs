@@ -67,6 +67,7 @@ mod stores;
 mod streams;
 mod supervision;
 mod tenants;
+mod termination;
 mod third_party_cni;
 mod topology;
 mod upgrades;
@@ -186,6 +187,7 @@ fn apart() -> Vec<Test> {
         volumes::TESTS,
         drivers::TESTS,
         resize::TESTS,
+        termination::TESTS,
         charts::TESTS,
     ]
     .concat()

@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::host::output;
+use testkit::host::{fails_with, output};
 use testkit::{Cluster, wait};
 
-use crate::Test;
+use crate::{Test, manifests};
 
-pub const TESTS: &[Test] =
-    &[("resize::in_place", in_place), ("resize::refused_and_tried_again", refused), ("resize::known_after_a_crash", known_after_a_crash)];
+pub const TESTS: &[Test] = &[
+    ("resize::in_place", in_place),
+    ("resize::refused_and_tried_again", refused),
+    ("resize::known_after_a_crash", known_after_a_crash),
+    ("resize::init_container_and_pod_level_limits", pod_level),
+];
 
 const POD: &str = r#"
 apiVersion: v1
@@ -87,16 +91,23 @@ fn in_place(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["delete", "pod", "resized", "--now"]).map(drop)
 }
 
+/// Asks for all of the node's CPU, of which the pod `POD-neighbor` has some.
+fn defer(cluster: &Cluster, pod: &str) -> Result<()> {
+    let neighbor = format!("{pod}-neighbor");
+    cluster.apply(&(manifests::sleeper(&neighbor, "") + "    resources: {requests: {cpu: 10m}}\n"))?;
+    cluster.wait_ready(&neighbor, 60)?;
+    let all = cluster.jsonpath(&["node", "node-1"], "{.status.allocatable.cpu}")?;
+    let cpu = all.strip_suffix('m').map_or(format!("{all}000"), str::to_owned).parse::<u32>()? - 50;
+    resize(cluster, pod, &["stays"], &format!(r#"{{"requests":{{"cpu":"{cpu}m"}},"limits":{{"cpu":"{cpu}m"}}}}"#))?;
+    wait_condition(cluster, pod, "PodResizePending", "Deferred: Node didn't have enough resource: cpu")
+}
+
 fn refused(cluster: &Cluster) -> Result<()> {
     cluster.apply(&POD.replace("NAME", "refused"))?;
     cluster.wait_ready("refused", 30)?;
-    resize(cluster, "refused", &["stays"], r#"{"requests":{"cpu":"1000"},"limits":{"cpu":"1000"}}"#)?;
-    wait_condition(
-        cluster,
-        "refused",
-        "PodResizePending",
-        "Infeasible: Node didn't have enough capacity: cpu, requested: 1000050, capacity: ",
-    )?;
+    let beyond = resize(cluster, "refused", &["stays"], r#"{"requests":{"cpu":"1000"},"limits":{"cpu":"1000"}}"#);
+    fails_with(beyond.map(|()| String::new()), "node didn't have enough allocatable resources: cpu, requested: 1000050, allocatable: ")?;
+    defer(cluster, "refused")?;
     ensure!(container_field(cluster, "refused", "stays", "resources.limits.cpu")? == "200m", "nothing has changed");
     resize(cluster, "refused", &["stays"], r#"{"requests":{"cpu":"50m"},"limits":{"cpu":"200m"}}"#)?;
     wait_condition(cluster, "refused", "PodResizePending", "")?;
@@ -113,23 +124,59 @@ fn refused(cluster: &Cluster) -> Result<()> {
     cluster.exec("refused", &["rm", "/dev/shm/full"])?;
     wait_condition(cluster, "refused", "PodResizeInProgress", "")?;
     ensure!(kernels_limit(cluster, "refused", "stays")? == "16777216", "it has the limit once it uses less");
-    cluster.kubectl(&["delete", "pod", "refused", "--now"]).map(drop)
+    cluster.kubectl(&["delete", "pod", "refused", "refused-neighbor", "--now"]).map(drop)
 }
 
 /// What was granted is not in the spec, so a kubelet that comes back must know it by itself.
 fn known_after_a_crash(cluster: &Cluster) -> Result<()> {
     cluster.apply(&POD.replace("NAME", "known"))?;
     cluster.wait_ready("known", 30)?;
-    resize(cluster, "known", &["stays"], r#"{"requests":{"cpu":"1000"},"limits":{"cpu":"1000"}}"#)?;
-    wait_condition(cluster, "known", "PodResizePending", "Infeasible")?;
+    defer(cluster, "known")?;
     kill_process(Pid::from_raw(cluster.pid()?).context("a pid file holds a positive number")?, Signal::KILL)?;
     cluster.start(&[])?;
     // The node is ready once its pods have been looked at; a wrong size would be tried at once.
     cluster.wait_ready("known", 30)?;
-    wait_condition(cluster, "known", "PodResizePending", "Infeasible")?;
+    wait_condition(cluster, "known", "PodResizePending", "Deferred")?;
     for (field, wanted) in [("allocatedResources.cpu", "50m"), ("resources.limits.cpu", "200m"), ("restartCount", "0")] {
         let seen = container_field(cluster, "known", "stays", field)?;
         ensure!(seen == wanted, "{field} is {seen:?}");
     }
-    cluster.kubectl(&["delete", "pod", "known", "--now"]).map(drop)
+    cluster.kubectl(&["delete", "pod", "known", "known-neighbor", "--now"]).map(drop)
+}
+
+const POD_LEVEL: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: pod-level}
+spec:
+  terminationGracePeriodSeconds: 0
+  resources: {requests: {memory: 32Mi, cpu: 100m}, limits: {memory: 64Mi, cpu: 500m}}
+  volumes: [{name: memory, emptyDir: {medium: Memory}}]
+  initContainers:
+  - name: init
+    image: "oxikube.io/busybox:1"
+    command: [sh, -c, "cd /sys/fs/cgroup; until grep -qs 50331648 memory.max memory/memory.limit_in_bytes; do sleep 0.5; done"]
+    resources: {limits: {memory: 32Mi}}
+  containers:
+  - name: main
+    image: "oxikube.io/busybox:1"
+    command: [sleep, infinity]
+    env: [{name: LIMIT, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]
+    volumeMounts: [{name: memory, mountPath: /memory, subPath: sub}]
+"#;
+
+fn pod_level(cluster: &Cluster) -> Result<()> {
+    let patch = |patch: &str| cluster.kubectl(&["patch", "pod", "pod-level", "--subresource=resize", "-p", patch]);
+    cluster.apply(POD_LEVEL)?;
+    cluster.wait_value(&["pod", "pod-level"], "{.status.initContainerStatuses[0].started}", "true", 90)?;
+    patch(r#"{"spec": {"initContainers": [{"name": "init", "resources": {"limits": {"memory": "48Mi"}}}]}}"#)?;
+    cluster.wait_ready("pod-level", 90)?;
+    let seen = cluster.exec("pod-level", &["sh", "-c", "echo $LIMIT $(stat -c %a /memory) $(($(stat -fc %b*%S /memory)))"])?;
+    ensure!(seen.trim() == "67108864 1777 67108864", "the downward API, and the mode and size of the tmpfs: {seen}");
+    ensure!(kernels_limit(cluster, "pod-level", "main")? == "67108864", "the container does not inherit the pod's limit");
+    patch(r#"{"spec": {"resources": {"limits": {"memory": "96Mi", "cpu": "400m"}}}}"#)?;
+    let status = "{.status.resources.limits.cpu} {.status.allocatedResources.memory} {.status.containerStatuses[0].resources}";
+    cluster.wait_value(&["pod", "pod-level"], status, "400m 32Mi {}", 90)?;
+    ensure!(kernels_limit(cluster, "pod-level", "main")? == "100663296", "the container does not follow the pod's limit");
+    cluster.kubectl(&["delete", "pod", "pod-level", "--now"]).map(drop)
 }

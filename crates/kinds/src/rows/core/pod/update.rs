@@ -198,12 +198,13 @@ fn same_containers(errors: &mut FieldErrors, field: &str, new: &[Container], old
     let path = Path::new("spec").child(field);
     if new.len() != old.len() {
         errors.forbidden(&path, &format!("{field} may not be added or removed on resize"));
-    } else if let Some(index) = new.iter().zip(old).position(|(new, old)| new.name != old.name) {
-        errors.forbidden(&path.index(index).child("name"), &format!("{field} may not be renamed or reordered on resize"));
-    } else {
-        return true;
+        return false;
     }
-    false
+    let count = errors.0.len();
+    for index in (0..new.len()).filter(|index| new[*index].name != old[*index].name) {
+        errors.forbidden(&path.index(index).child("name"), &format!("{field} may not be renamed or reordered on resize"));
+    }
+    errors.0.len() == count
 }
 
 /// A resize changes cpu and memory only, and never the class of service.
@@ -230,12 +231,6 @@ pub fn validate_resize(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
     resized_pod(errors, &path, spec.resources.as_ref(), before.resources.as_ref());
     resized(errors, &path.child("containers"), &spec.containers, &before.containers, &path, "only cpu and memory resources are mutable");
     for (index, (new, old)) in inits.iter().zip(old_inits).enumerate() {
-        if old.restart_policy.as_deref() != Some("Always") {
-            if new != old {
-                errors.forbidden(&path, "resources for non-sidecar init containers are immutable");
-            }
-            continue;
-        }
         let path = path.child("initContainers");
         let detail = "only cpu and memory resources for init or sidecar containers are mutable";
         resized_one(errors, &path.index(index), new, old, &path.index(index), detail);
@@ -259,8 +254,8 @@ fn resized_one(errors: &mut FieldErrors, path: &Path, new: &Container, old: &Con
     let none = ResourceRequirements::default();
     let (resources, before) = (new.resources.as_ref().unwrap_or(&none), old.resources.as_ref().unwrap_or(&none));
     removed(errors, &path.child("resources"), resources, before, "resource");
-    let kept = Container { resources: new.resources.as_ref().map(|new| others(new, before)), ..new.clone() };
-    let old = Container { resources: old.resources.as_ref().map(|old| others(old, before)), ..old.clone() };
+    let kept = Container { resources: Some(others(resources, before)), ..new.clone() };
+    let old = Container { resources: Some(others(before, before)), ..old.clone() };
     if kept != old {
         errors.forbidden(others_path, detail);
     }

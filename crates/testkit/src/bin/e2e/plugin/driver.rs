@@ -31,6 +31,7 @@ pub async fn run(folder: &Path, kubelet: &Path) -> Result<()> {
     Ok(())
 }
 
+#[derive(Clone)]
 pub struct Registrar {
     pub kind: &'static str,
     pub name: &'static str,
@@ -102,6 +103,9 @@ impl Node for Driver {
     async fn node_stage_volume(&self, request: Request<NodeStageVolumeRequest>) -> Result<Response<NodeStageVolumeResponse>, Status> {
         let request = request.into_inner();
         self.note("stage", &request.volume_id)?;
+        if self.folder.join("refuse-stage").exists() {
+            return Err(Status::invalid_argument("injected by the test"));
+        }
         if request.publish_context.get("attached-by").is_none_or(|by| by != "e2e") {
             return Err(Status::failed_precondition("the volume is not attached"));
         }
@@ -115,6 +119,7 @@ impl Node for Driver {
     async fn node_unstage_volume(&self, request: Request<NodeUnstageVolumeRequest>) -> Result<Response<NodeUnstageVolumeResponse>, Status> {
         let request = request.into_inner();
         self.note("unstage", &request.volume_id)?;
+        inject_timeout(&self.folder, "unstage")?;
         if !request.volume_id.starts_with("block") {
             run_command(Command::new("umount").arg(&request.staging_target_path))?;
         }
@@ -124,6 +129,9 @@ impl Node for Driver {
     async fn node_publish_volume(&self, request: Request<NodePublishVolumeRequest>) -> Result<Response<NodePublishVolumeResponse>, Status> {
         let request = request.into_inner();
         self.note("publish", &request.volume_id)?;
+        if let Some(VolumeCapability { access_type: Some(AccessType::Mount(mount)), .. }) = &request.volume_capability {
+            self.note("group", &mount.volume_mount_group)?;
+        }
         let data = self.data(&request.volume_id, &request.volume_context)?;
         if matches!(request.volume_capability.and_then(|wanted| wanted.access_type), Some(AccessType::Block(_))) {
             if std::fs::File::create_new(&request.target_path).is_ok() {
@@ -156,7 +164,8 @@ impl Node for Driver {
 
     async fn node_get_capabilities(&self, _: Request<NodeGetCapabilitiesRequest>) -> Result<Response<NodeGetCapabilitiesResponse>, Status> {
         let rpc = |kind: Type| NodeServiceCapability { r#type: Some(capability::Type::Rpc(Rpc { r#type: kind.into() })) };
-        let capabilities = vec![rpc(Type::StageUnstageVolume), rpc(Type::ExpandVolume)];
+        let mut capabilities = vec![rpc(Type::StageUnstageVolume), rpc(Type::ExpandVolume)];
+        capabilities.extend(self.folder.join("mount-group").exists().then(|| rpc(Type::VolumeMountGroup)));
         Ok(Response::new(NodeGetCapabilitiesResponse { capabilities }))
     }
 

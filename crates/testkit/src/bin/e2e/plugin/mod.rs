@@ -18,6 +18,8 @@ pub const COMMAND: &str = "plugin";
 pub const DRIVER: &str = "csi.e2e.example.com";
 pub const RESOURCE: &str = "e2e.example.com/gpu";
 pub const DEVICES: &str = "dra.e2e.example.com";
+/// A second registration socket of the DRA driver, as during a rolling update.
+pub const OLD_INSTANCE: &str = "dra-old-reg.sock";
 
 /// Serves until it is stopped.
 pub fn serve() -> ExitCode {
