@@ -309,9 +309,9 @@ mod tests {
             format!("container_oom_events_total{{{of}}} 0 5000"),
             format!("container_cpu_usage_seconds_total{{{}}} 2.5 5000", of.replace(",id", ",cpu=\"total\",id")),
             "container_network_receive_bytes_total{container=\"\",id=\"/kubepods/podu\",image=\"pause\",interface=\"eth0\",name=\"box\",\
-                namespace=\"n\",pod=\"p\"} 3 0"
+                namespace=\"n\",pod=\"p\"} 3"
                 .into(),
-            "container_cpu_usage_seconds_total{container=\"\",cpu=\"total\",id=\"/\",image=\"\",name=\"\",namespace=\"\",pod=\"\"} 1 0"
+            "container_cpu_usage_seconds_total{container=\"\",cpu=\"total\",id=\"/\",image=\"\",name=\"\",namespace=\"\",pod=\"\"} 1"
                 .into(),
         ] {
             assert!(text.lines().any(|seen| seen == line), "{line}\n{text}");
