@@ -50,8 +50,7 @@ impl Encodings {
         if bytes.len() > MAX_SIZE || !self.is_enabled() {
             return Arc::new(bytes::Bytes::from(bytes).into());
         }
-        // The copy has no spare capacity.
-        let mut packed = bytes::Bytes::copy_from_slice(&bytes).into();
+        let mut packed = bytes::Bytes::from(bytes).into();
         pack(&mut packed);
         let packed = Arc::new(packed);
         if let Some(all) = &mut *self.0.lock() {

@@ -38,6 +38,11 @@ impl Packed {
         self.length
     }
 
+    /// The bytes may be a slice of a much larger buffer, such as a response from etcd, which they would keep alive.
+    fn detach(&mut self) {
+        self.model = Arc::new(Bytes::copy_from_slice(&self.model));
+    }
+
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
@@ -86,7 +91,7 @@ impl Models {
     /// An object that is like no other stays whole, and is the model for the next ones of its family.
     pub fn pack(&self, name: &str, whole: &mut Packed) {
         if !SIZES.contains(&whole.length) || !whole.difference.is_empty() {
-            return;
+            return whole.detach();
         }
         let mut family = DefaultHasher::new();
         // Names are made by numbering, or by a random end behind a dash.
@@ -100,6 +105,7 @@ impl Models {
             (whole.model, whole.difference) = (model, difference);
             return;
         }
+        whole.detach();
         self.0.lock().insert(family.finish(), Model { bytes: Arc::downgrade(&whole.model), index: None });
     }
 
@@ -138,6 +144,16 @@ mod tests {
         let second = packed(&models, "web-5d8f7-vwxyz", &text);
         assert!(Arc::ptr_eq(&first.model, &second.model) && second.difference.len() < 100, "{}", second.difference.len());
         assert!(packed(&models, "db-0", &text).difference.is_empty());
+    }
+
+    #[test]
+    fn an_object_does_not_keep_its_receive_buffer_alive() {
+        let buffer = Bytes::from(vec![0; 1 << 20]);
+        for length in [0, 100, 1000, 100_000] {
+            let mut packed = Packed::from(buffer.slice(..length));
+            Models::default().pack("a", &mut packed);
+            assert!(buffer.is_unique(), "{length}");
+        }
     }
 
     #[test]
