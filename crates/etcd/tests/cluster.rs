@@ -363,3 +363,18 @@ fn members_find_each_other_in_another_cluster() {
         cluster.ctl(&[2], "put a b").await;
     });
 }
+
+#[test]
+fn a_follower_forwards_writes_while_it_redials_the_leader() {
+    with_cluster(3, async |mut cluster| {
+        cluster.start_all(&[1, 2, 3]).await;
+        let leader = cluster.wait_ready(&[1, 2, 3]).await;
+        let follower = leader % 3 + 1;
+        cluster.refuse_dials(follower);
+        // Long enough for the streams to break, and for the backoff to reach its maximum.
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        cluster.heal(follower);
+        // etcdctl does not repeat a write.
+        assert_eq!(cluster.ctl(&[follower], "--dial-timeout 30s --command-timeout 30s put key value").await, "OK\n");
+    });
+}

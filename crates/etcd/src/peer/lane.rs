@@ -1,6 +1,7 @@
 //! One direction of messages to one member: a connection of its own with one long stream, opened again whenever it breaks. Messages that find it closed or
-//! its queue full are dropped, which Raft stands.
+//! its queue full are dropped, which Raft tolerates. Only proposals wait for the next stream, because nothing retransmits them.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -27,11 +28,16 @@ const QUEUE_BYTES: usize = 64 << 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const REASON_BYTES: usize = 4096;
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// How long a proposal waits for a stream. Less than the request timeout, so that its client is still waiting.
+const PROPOSAL_WAIT: Duration = Duration::from_secs(3);
 
 pub struct Lane {
     /// The path of its stream.
     path: &'static str,
     open: Mutex<Option<Open>>,
+    /// Proposals that wait for the stream, oldest first. Locked before `open`.
+    waiting: Mutex<VecDeque<(tokio::time::Instant, Bytes)>>,
+    redial: Notify,
     dropped: Notify,
     traffic: Arc<PeerTraffic>,
 }
@@ -52,7 +58,7 @@ pub struct Ends {
 
 impl Lane {
     pub fn new(path: &'static str, traffic: Arc<PeerTraffic>) -> Arc<Self> {
-        Arc::new(Self { path, open: Mutex::new(None), dropped: Notify::new(), traffic })
+        Arc::new(Self { path, open: Mutex::new(None), waiting: Mutex::default(), redial: Notify::new(), dropped: Notify::new(), traffic })
     }
 
     /// Never blocks.
@@ -64,6 +70,31 @@ impl Lane {
             self.traffic.sent_failures.inc();
             self.dropped.notify_one();
         }
+    }
+
+    /// Like `send`, but a closed stream is redialed and the proposal waits for it.
+    pub fn send_proposal(&self, message: Bytes) {
+        let mut waiting = self.waiting();
+        let bytes: usize = waiting.iter().map(|(_, message)| message.len()).sum();
+        let is_open = self.open.lock().as_ref().is_some_and(|open| !open.queue.is_closed());
+        if is_open || waiting.len() >= QUEUE || bytes >= QUEUE_BYTES {
+            return self.send(message);
+        }
+        waiting.push_back((base::clock::monotonic(), message));
+        self.redial();
+    }
+
+    /// Cuts the backoff short.
+    pub fn redial(&self) {
+        self.redial.notify_one();
+    }
+
+    /// The waiting proposals, less those that have expired.
+    fn waiting(&self) -> parking_lot::MutexGuard<'_, VecDeque<(tokio::time::Instant, Bytes)>> {
+        let mut waiting = self.waiting.lock();
+        let expired = waiting.partition_point(|(since, _)| since.elapsed() > PROPOSAL_WAIT);
+        self.traffic.sent_failures.inc_by(waiting.drain(..expired).len() as u64);
+        waiting
     }
 
     fn try_send(&self, message: Bytes) -> bool {
@@ -109,11 +140,13 @@ impl Lane {
                 tracing::warn!(peer = format!("{:x}", ends.to), lane = self.path, reason, "peer became inactive");
                 told = reason;
             }
-            let wait = tokio::time::sleep(backoff.next_delay());
+            let earliest = base::clock::monotonic() + RETRY.0;
+            let wait = tokio::time::sleep(if self.waiting().is_empty() { backoff.next_delay() } else { RETRY.0 });
             tokio::pin!(wait);
             loop {
                 tokio::select! {
                     () = &mut wait => break,
+                    () = self.redial.notified() => wait.as_mut().reset(earliest),
                     () = self.dropped.notified() => ends.engine.unreachable(ends.to),
                 }
             }
@@ -126,7 +159,9 @@ impl Lane {
         let body = Body::new(Outgoing::new(messages, queued.clone()));
         let _greets = ends.peers.greets().await;
         let answer = ask(ends, ends.peers.greeting(ends.to).request(self.path, body)?).await?;
+        let mut waiting = self.waiting();
         *self.open.lock() = Some(Open { queue, queued, since: base::clock::monotonic() });
+        waiting.drain(..).for_each(|(_, message)| self.send(message));
         Ok(answer)
     }
 

@@ -258,6 +258,11 @@ impl Peers {
 
     /// A member that is not known here speaks to us: it may have joined after all that this one has heard, so it must get answers.
     fn hear(&self, from: u64, urls: Vec<String>) {
+        // A peer that reaches this member is probably reachable again.
+        if let Some(peer) = self.peer(from) {
+            peer.heartbeats.redial();
+            peer.appends.redial();
+        }
         let is_known = |wanted: &Wanted| wanted.members.contains_key(&from) || wanted.heard.get(&from) == Some(&urls);
         if !urls.is_empty() && !is_known(&self.wanted.borrow()) {
             self.wanted.send_modify(|wanted| {
@@ -298,7 +303,8 @@ impl store::Transport for Peers {
         if let Some(peer) = self.reached.read().get(&to) {
             match kind {
                 MessageKind::Heartbeat | MessageKind::Vote => peer.heartbeats.send(message),
-                MessageKind::Append | MessageKind::Other => peer.appends.send(message),
+                MessageKind::Append => peer.appends.send(message),
+                MessageKind::Other => peer.appends.send_proposal(message),
             }
         }
     }

@@ -336,6 +336,15 @@ impl Cluster {
             "table ip oxi {{\nchain in {{\ntype filter hook input priority 0;\nip saddr {{ {addresses} }} drop;\n}}\n\
              chain out {{\ntype filter hook output priority 0;\nip daddr {{ {addresses} }} drop;\n}}\n}}\n"
         );
+        self.filter(n, &rules);
+    }
+
+    /// Resets the connections that a member opens. It still hears from the others.
+    pub fn refuse_dials(&self, n: usize) {
+        self.filter(n, "table ip oxi {\nchain out {\ntype filter hook output priority 0;\ntcp dport 2380 reject with tcp reset;\n}\n}\n");
+    }
+
+    fn filter(&self, n: usize, rules: &str) {
         let file = self.dir.path().join(format!("cut{n}.nft"));
         std::fs::write(&file, rules).unwrap();
         ip(&format!("ip netns exec {} nft -f {}", self.net.of(n), file.display()));
