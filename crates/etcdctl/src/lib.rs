@@ -30,6 +30,7 @@ mod txn;
 mod usage;
 mod user;
 mod utl;
+mod v2;
 mod watch;
 
 pub use completion::script as completion_script;
@@ -164,15 +165,16 @@ fn tree() -> Command {
 }
 
 fn run(arguments: &[OsString]) -> Outcome {
+    let root = tree();
+    let advice = || v2::advice(&root, arguments);
     match std::env::var("ETCDCTL_API").as_deref() {
         Ok("" | "3") | Err(_) => {}
         Ok(other) => {
-            eprintln!("unsupported API version: {other}");
+            eprintln!("unsupported API version: {other}\nOnly the v3 API is available: unset ETCDCTL_API.{}", advice());
             return Err(Failure::silent(exit::ERROR));
         }
     }
-    let root = tree();
-    let matches = parse(&root, arguments)?;
+    let matches = parse(&root, arguments).map_err(|failure| Failure::new(failure.code, failure.text + &advice()))?;
     let from_environment = global::from_environment(&matches, &|name| std::env::var(name).ok())?;
     let matches = if from_environment.is_empty() {
         matches
@@ -181,6 +183,10 @@ fn run(arguments: &[OsString]) -> Outcome {
         parse(&root, &all)?
     };
     let (path, found) = innermost(&matches);
+    // A group prints its help for an unknown subcommand, and succeeds.
+    if matches!(path[..], ["user" | "role"]) && !advice().is_empty() {
+        return Err(Failure::error(advice().trim_start()));
+    }
     if is_answered(&root, &path, found) {
         return Ok(());
     }
