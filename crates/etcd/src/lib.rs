@@ -13,12 +13,14 @@ pub mod fuzz;
 mod options;
 pub mod pb;
 mod peer;
+mod proxy;
 mod server;
 pub mod snapshot;
 
 pub use bootstrap::{SrvError, client_urls, urls::check_url};
 pub use client::{ClientTls as EtcdTls, ConnectError, Dial, EtcdKv, Transport};
 pub use options::{Asked, Options, OptionsError, command_line};
+pub use proxy::{Proxy, ProxyError};
 pub use server::{Error, Frontend, Server};
 
 /// The version of etcd whose behaviour this is. Upstream's kubeadm takes no external etcd before 3.5.24.

@@ -156,6 +156,7 @@ pub async fn connect(global: &Global, endpoints: &[String], tasks: &base::Tasks)
         search: SEARCH,
         keepalive: global.keepalive,
         server_name: (!global.insecure_discovery && !global.discovery_srv.is_empty()).then(|| global.discovery_srv.clone()),
+        ..Dial::default()
     };
     let transport = Transport::new(endpoints, connector.as_ref(), &dial, tasks).map_err(|error| Failure::bad_args(error.to_string()))?;
     let user = credentials(global)?.map(|credentials| Arc::new(User { credentials, token: watch::Sender::new(None) }));

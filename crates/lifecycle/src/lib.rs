@@ -69,6 +69,7 @@ pub mod upgrade;
 pub use datastore::{connect_etcd, override_stores};
 pub use installation::Installation;
 pub use layout::Layout;
+pub use unit::notify::notify_ready;
 
 #[doc(hidden)]
 pub fn print_line(text: &str) {

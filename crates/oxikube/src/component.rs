@@ -25,7 +25,13 @@ const NO_KUBECONFIG: &str = "--kubeconfig is required: the file with the API ser
 #[derive(Subcommand)]
 pub enum Component {
     /// Run the datastore, with etcd's protocol and flags
-    Etcd(Box<etcd::Options>),
+    #[command(args_conflicts_with_subcommands = true)]
+    Etcd {
+        #[command(subcommand)]
+        proxy: Option<etcd::Proxy>,
+        #[command(flatten)]
+        options: Box<etcd::Options>,
+    },
     /// Run the API server
     KubeApiserver(Box<apiserver::Options>),
     /// Run the controller manager
@@ -135,16 +141,28 @@ impl Component {
         // What answers the requests that it has before it stops.
         let mut draining = None;
         match self {
-            Self::Etcd(options) => {
+            Self::Etcd { proxy: Some(proxy), .. } => {
+                base::logging::init(if proxy.is_debug() { 4 } else { 1 });
+                proxy.start(&tasks).await?;
+                lifecycle::notify_ready();
+            }
+            Self::Etcd { proxy: None, options } => {
                 let options = options.resolve()?;
                 let (level, outputs) = options.log()?;
                 base::logging::init_to(level, &outputs).context("--log-outputs")?;
                 let server = etcd::Server::init(options, &tasks).await?;
+                let ready = server.ready();
+                tasks.spawn("systemd readiness", async {
+                    if ready.await {
+                        lifecycle::notify_ready();
+                    }
+                });
                 closing = Some(tokio::spawn(server.run(tasks.clone())));
             }
             Self::KubeApiserver(options) => {
                 options.log.init();
                 draining = Some(apiserver(*options, &tasks).await?);
+                lifecycle::notify_ready();
             }
             Self::KubeControllerManager(options) => {
                 options.log.init();
@@ -157,6 +175,7 @@ impl Component {
             Self::Kubelet(options) => {
                 options.log().init();
                 kubelet(*options, &tasks).await?;
+                lifecycle::notify_ready();
             }
             Self::KubeProxy(options) => {
                 options.log().init();

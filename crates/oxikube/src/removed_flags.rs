@@ -152,7 +152,7 @@ const ETCD: &[Flag] = &[
     switch("debug", Needless("use --log-level=debug")),
     switch("enable-v2", Needless("the etcd v2 API was removed")),
     value("log-package-levels", Needless("use --log-level")),
-    value("proxy", Only("off", "etcd's proxies are gone: use `etcd grpc-proxy` of upstream")),
+    value("proxy", Only("off", "the v2 proxy was removed: use `etcd gateway` or `etcd grpc-proxy`")),
 ];
 
 const STANDARDS: &str = "use Pod Security admission, with the namespace label pod-security.kubernetes.io/enforce";
@@ -197,7 +197,7 @@ fn of(component: &str) -> &'static [Flag] {
 pub fn modernize(arguments: Vec<OsString>, has: impl Fn(&str) -> bool) -> Result<(Vec<OsString>, Vec<String>)> {
     let component = arguments.get(1).and_then(|name| name.to_str()).unwrap_or_default().to_owned();
     let known = of(&component);
-    if known.is_empty() {
+    if known.is_empty() || arguments.get(2).is_some_and(|word| etcd::Proxy::is_command(word)) {
         return Ok((arguments, Vec::new()));
     }
     let (mut kept, mut told) = (Vec::new(), Vec::new());

@@ -18,7 +18,7 @@ use crate::options::{Options, OptionsError};
 use crate::peer::{self, already_bootstrapped};
 
 pub use self::discovery::DiscoveryError;
-pub use self::srv::{SrvError, client_urls};
+pub use self::srv::{ClientRecord, SrvError, client_records, client_urls};
 
 /// How long the others have to say whether they know this member already (BootstrapTimeoutEffective).
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);

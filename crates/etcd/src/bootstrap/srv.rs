@@ -34,6 +34,15 @@ pub enum SrvError {
 struct Target {
     host: String,
     port: u16,
+    priority: u16,
+    weight: u16,
+}
+
+/// A client endpoint, with the preferences of its SRV record.
+pub struct ClientRecord {
+    pub url: String,
+    pub priority: u16,
+    pub weight: u16,
 }
 
 /// The cluster that the records of `domain` describe; the member at our own advertised address has our name, the others numbers.
@@ -53,7 +62,7 @@ pub async fn cluster(options: &Options, domain: &str) -> Result<UrlsMap, SrvErro
                 continue;
             }
         };
-        for Target { host, port } in targets {
+        for Target { host, port, .. } in targets {
             let address = format!("{host}:{port}");
             let found = resolve(&address).await.map_err(SrvError::Query)?;
             let member = if is_own(&own, scheme, found).await? {
@@ -78,11 +87,19 @@ pub async fn cluster(options: &Options, domain: &str) -> Result<UrlsMap, SrvErro
 
 /// The URLs at which the cluster of `domain` serves clients: `_etcd-client-ssl._tcp.DOMAIN` with TLS, `_etcd-client._tcp.DOMAIN` without.
 pub async fn client_urls(domain: &str, service_name: &str) -> Result<Vec<String>, SrvError> {
+    Ok(client_records(domain, service_name).await?.into_iter().map(|record| record.url).collect())
+}
+
+pub async fn client_records(domain: &str, service_name: &str) -> Result<Vec<ClientRecord>, SrvError> {
     let (servers, suffix) = (name_servers()?, suffix(service_name));
     let (mut urls, mut failures) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
         match look_up(&servers, &format!("_{service}{suffix}._tcp.{domain}")).await {
-            Ok(targets) => urls.extend(targets.into_iter().map(|Target { host, port }| format!("{scheme}://{host}:{port}"))),
+            Ok(targets) => urls.extend(targets.into_iter().map(|Target { host, port, priority, weight }| ClientRecord {
+                url: format!("{scheme}://{host}:{port}"),
+                priority,
+                weight,
+            })),
             Err(reason) => failures.push(format!("error querying DNS SRV records for _{service}{suffix}: {reason}")),
         }
     }
@@ -185,7 +202,12 @@ fn targets(name: &str, answer: &Message) -> Result<Vec<Target>, String> {
         return Err(format!("{name}: {}", answer.metadata.response_code));
     }
     let target = |data: &RData| match data {
-        RData::SRV(srv) => Some(Target { host: srv.target.to_ascii().trim_end_matches('.').to_owned(), port: srv.port }),
+        RData::SRV(srv) => Some(Target {
+            host: srv.target.to_ascii().trim_end_matches('.').to_owned(),
+            port: srv.port,
+            priority: srv.priority,
+            weight: srv.weight,
+        }),
         _ => None,
     };
     let targets: Vec<_> = answer.answers.iter().filter_map(|record| target(&record.data)).collect();
@@ -236,6 +258,6 @@ mod tests {
         };
         let servers = [server];
         let (found, ()) = tokio::join!(look_up(&servers, "_etcd-server._tcp.example.org"), serve);
-        assert_eq!(found, Ok(vec![Target { host: "infra0.example.org".into(), port: 2380 }]));
+        assert_eq!(found, Ok(vec![Target { host: "infra0.example.org".into(), port: 2380, priority: 0, weight: 100 }]));
     }
 }

@@ -35,6 +35,8 @@ pub struct Dial {
     pub keepalive: (Duration, Duration),
     /// The name that the servers' certificates must hold, where it is not the endpoint's host.
     pub server_name: Option<String>,
+    /// The HTTP/2 receive window that all streams of a connection share.
+    pub connection_window: u32,
 }
 
 impl Default for Dial {
@@ -44,6 +46,7 @@ impl Default for Dial {
             search: Duration::from_secs(5),
             keepalive: (Duration::from_secs(10), Duration::from_secs(5)),
             server_name: None,
+            connection_window: CONNECTION_WINDOW,
         }
     }
 }
@@ -93,8 +96,7 @@ pub(crate) struct Endpoint {
     uri: Uri,
     address: Address,
     tls: Option<(TlsConnector, ServerName<'static>)>,
-    connect_timeout: Duration,
-    keepalive: (Duration, Duration),
+    dial: Dial,
     sender: Mutex<Option<SendRequest<Body>>>,
     /// Held by the one who connects; when and why that failed last.
     connecting: tokio::sync::Mutex<Option<(tokio::time::Instant, String)>>,
@@ -150,6 +152,20 @@ impl Transport {
         if let Some(trace) = &self.trace {
             what(trace);
         }
+    }
+
+    /// A plain HTTP request to the current endpoint. Without TLS, upstream's etcd takes every HTTP/2 connection for gRPC.
+    pub(crate) async fn get(self, path: &str) -> Result<Response<Incoming>, tower::BoxError> {
+        let endpoint = &self.inner.endpoints[self.current()];
+        if endpoint.tls.is_some() {
+            return Ok(self.send(Request::get(path).body(Body::empty())?).await?);
+        }
+        let request = Request::get(path).header(http::header::HOST, endpoint.uri.host().unwrap_or_default()).body(Body::empty())?;
+        let stream = tokio::time::timeout(endpoint.dial.connect_timeout, endpoint.connect()).await??;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        // Its errors also fail the response.
+        self.inner.tasks.spawn("etcd HTTP connection", async move { drop(connection.await) });
+        Ok(sender.send_request(request).await?)
     }
 
     async fn send(self, request: Request<Body>) -> Result<Response<Incoming>, Status> {
@@ -243,8 +259,7 @@ impl Endpoint {
                 Some((connector.clone(), name))
             }
         };
-        let (connect_timeout, keepalive) = (dial.connect_timeout, dial.keepalive);
-        Ok(Self { uri, address, tls, connect_timeout, keepalive, sender: Mutex::new(None), connecting: tokio::sync::Mutex::new(None) })
+        Ok(Self { uri, address, tls, dial: dial.clone(), sender: Mutex::new(None), connecting: tokio::sync::Mutex::new(None) })
     }
 
     /// The same request, to this endpoint.
@@ -275,42 +290,35 @@ impl Endpoint {
         if let Some((_, reason)) = failure.as_ref().filter(|(failed, _)| *failed > asked) {
             return Err(reason.clone());
         }
-        let connected = tokio::time::timeout(self.connect_timeout, self.connect(tasks)).await;
+        let connected =
+            tokio::time::timeout(self.dial.connect_timeout, async { handshake(self.connect().await?, &self.dial, tasks).await }).await;
         let connected = connected.unwrap_or_else(|_| Err("it does not respond".to_owned()));
         let sender = connected.inspect_err(|reason| *failure = Some((base::clock::monotonic(), reason.clone())))?;
         *self.sender.lock() = Some(sender.clone());
         Ok(sender)
     }
 
-    async fn connect(&self, tasks: &base::Tasks) -> Result<SendRequest<Body>, String> {
-        match &self.address {
+    async fn connect(&self) -> Result<wire::Stream, String> {
+        let stream: wire::Stream = match &self.address {
             Address::Tcp(address) => {
                 let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
                 stream.set_nodelay(true).map_err(|error| error.to_string())?;
-                self.secure(Box::new(stream), tasks).await
+                Box::new(stream)
             }
-            Address::Unix(path) => self.secure(Box::new(UnixStream::connect(path).await.map_err(|error| error.to_string())?), tasks).await,
-        }
-    }
-
-    async fn secure(&self, stream: wire::Stream, tasks: &base::Tasks) -> Result<SendRequest<Body>, String> {
-        match &self.tls {
-            None => handshake(stream, self.keepalive, tasks).await,
-            Some((connector, name)) => {
-                let stream = connector.connect(name.clone(), stream).await.map_err(|error| format!("TLS handshake: {error}"))?;
-                handshake(Box::new(stream), self.keepalive, tasks).await
-            }
-        }
+            Address::Unix(path) => Box::new(UnixStream::connect(path).await.map_err(|error| error.to_string())?),
+        };
+        let Some((connector, name)) = &self.tls else { return Ok(stream) };
+        Ok(Box::new(connector.connect(name.clone(), stream).await.map_err(|error| format!("TLS handshake: {error}"))?))
     }
 }
 
-async fn handshake(stream: wire::Stream, keepalive: (Duration, Duration), tasks: &base::Tasks) -> Result<SendRequest<Body>, String> {
+async fn handshake(stream: wire::Stream, dial: &Dial, tasks: &base::Tasks) -> Result<SendRequest<Body>, String> {
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .keep_alive_interval(keepalive.0)
-        .keep_alive_timeout(keepalive.1)
+        .initial_connection_window_size(dial.connection_window)
+        .keep_alive_interval(dial.keepalive.0)
+        .keep_alive_timeout(dial.keepalive.1)
         .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
         .await

@@ -40,17 +40,9 @@ pub fn command_line(words: &[OsString], variables: impl Iterator<Item = (String,
     if flags.iter().any(|word| word == "--version") {
         return Ok(Asked::Text(version()));
     }
-    match flags.first().and_then(|word| word.to_str()) {
-        Some("grpc-proxy") => {
-            let text =
-                "etcd grpc-proxy is not part of this etcd: a member serves many watchers itself, and a learner takes reads off the others";
-            return Err(OptionsError::Cluster(text.into()));
-        }
-        Some("gateway") => {
-            let text = "etcd gateway is not part of this etcd: give clients all endpoints, or --discovery-srv";
-            return Err(OptionsError::Cluster(text.into()));
-        }
-        _ => {}
+    // The variables configure a member, not a proxy.
+    if flags.first().is_some_and(|word| crate::Proxy::is_command(word)) {
+        return Ok(Asked::Serve { flags, unknown: Vec::new() });
     }
     let known = names();
     let is_given = |name: &str| {
@@ -135,6 +127,7 @@ mod tests {
         check("", &[("ETCD_NAME", "a"), ("ETCD_DATA_DIR", ""), ("HOME", "/")], &["--name=a"]);
         check("", &[("ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK", "true")], &["--experimental-initial-corrupt-check=true"]);
         check("", &[("ETCD_PEER_AUTO_TLS", "true"), ("ETCD_UNSUPPORTED_ARCH", "arm")], &["--peer-auto-tls=true"]);
+        check("grpc-proxy start", &[("ETCD_NAME", "a")], &["grpc-proxy", "start"]);
         let odd = asked("", &[("ETCD_SERVICE_HOST", "10.0.0.1")]).unwrap();
         assert_eq!(odd, Asked::Serve { flags: vec![], unknown: vec!["ETCD_SERVICE_HOST".into()] });
     }
@@ -150,6 +143,5 @@ mod tests {
         let variables = [("ETCD_LISTEN_CLIENT_URLS", "http://a:1")];
         assert!(asked("", &variables).is_err() && asked("--advertise-client-urls=http://a:1", &variables).is_ok());
         assert!(asked("--config-file f", &variables).is_ok());
-        assert!(asked("grpc-proxy start", &[]).unwrap_err().contains("grpc-proxy"));
     }
 }

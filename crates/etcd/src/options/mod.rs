@@ -12,8 +12,8 @@ use std::time::Duration;
 use clap::Args;
 use serde::Deserialize;
 
-pub use self::command_line::{Asked, command_line};
-use self::command_line::{path, switch};
+use self::command_line::path;
+pub use self::command_line::{Asked, command_line, switch};
 pub use self::named::Named;
 pub use self::tls::{ClientTls, PeerTls, TlsFiles};
 use crate::bootstrap::urls::check_url;

@@ -93,7 +93,7 @@ const ROWS: &[(&str, Kind, Effect)] = &[
     ("experimental-distributed-tracing-instance-id", Text, Idle),
     ("distributed-tracing-sampling-rate", Number, Idle),
     ("experimental-distributed-tracing-sampling-rate", Number, Idle),
-    ("proxy", Text, Only("off", "the v2 proxy is not served any more")),
+    ("proxy", Text, Only("off", "the v2 proxy was removed: use `etcd gateway` or `etcd grpc-proxy`")),
     ("proxy-failure-wait", Number, Idle),
     ("proxy-refresh-interval", Number, Idle),
     ("proxy-dial-timeout", Number, Idle),

@@ -163,7 +163,7 @@ impl Taken {
 }
 
 /// Listens at one of a name's addresses, of IPv4 if it can: resolvers put ::1 first for localhost, and clients come to 127.0.0.1.
-fn listen(addresses: &[SocketAddr], reuse_port: bool) -> std::io::Result<TcpListener> {
+pub fn listen(addresses: &[SocketAddr], reuse_port: bool) -> std::io::Result<TcpListener> {
     let family = |v4| addresses.iter().filter(move |address| address.is_ipv4() == v4);
     for address in family(true).chain(family(false)) {
         match base::address::listen_with(*address, reuse_port) {
@@ -420,7 +420,7 @@ impl Router {
 }
 
 /// No service has such a method; in the words of gRPC in Go.
-fn unimplemented(path: &str) -> tonic::Status {
+pub fn unimplemented(path: &str) -> tonic::Status {
     tonic::Status::unimplemented(match path.trim_start_matches('/').rsplit_once('/') {
         None => format!("malformed method name: {path:?}"),
         Some((service, method)) if SERVICES.iter().any(|known| known.name == service) => {

@@ -9,21 +9,21 @@ mod core;
 mod election;
 mod frontend;
 pub(crate) mod gateway;
-mod gzip;
+pub(crate) mod gzip;
 mod health;
-mod http;
+pub(crate) mod http;
 pub(crate) mod identity;
 mod in_task;
 mod kv;
-mod leader;
+pub(crate) mod leader;
 mod lease;
 pub(crate) mod listener;
 mod lock;
 mod maintenance;
 pub(crate) mod metrics;
 mod rows;
-mod tls;
-mod unary;
+pub(crate) mod tls;
+pub(crate) mod unary;
 mod wait_queue;
 pub(crate) mod wal_dir;
 mod watch;
@@ -102,6 +102,7 @@ pub struct Server {
     net: base::Tasks,
     published: (String, Vec<String>),
     compaction: AutoCompaction,
+    is_ready: tokio::sync::watch::Sender<bool>,
 }
 
 impl Server {
@@ -186,7 +187,19 @@ impl Server {
         });
         let router = Router::new(core.clone(), options.max_concurrent_streams, &options.web);
         let published = (options.name.clone(), advertised);
-        Ok(Self { core, router, clients, others, peer_urls, peers, lanes, net: net.clone(), published, compaction })
+        Ok(Self {
+            core,
+            router,
+            clients,
+            others,
+            peer_urls,
+            peers,
+            lanes,
+            net: net.clone(),
+            published,
+            compaction,
+            is_ready: tokio::sync::watch::Sender::new(false),
+        })
     }
 
     /// Where other members connect, with the ports that were taken.
@@ -210,13 +223,19 @@ impl Server {
         metrics.map(|(socket, _)| socket.url.clone()).collect()
     }
 
+    /// Resolves to true once a quorum has committed a write of this member, and to false if it stops first.
+    pub fn ready(&self) -> base::Boxed<'static, bool> {
+        let mut is_ready = self.is_ready.subscribe();
+        Box::pin(async move { is_ready.wait_for(|is_ready| *is_ready).await.is_ok() })
+    }
+
     /// Serves until the tasks stop, then closes the store. Ends by itself, without an error, when the member is removed from its cluster.
     pub fn run(self, tasks: base::Tasks) -> base::Boxed<'static, Result<(), Error>> {
         Box::pin(self.serve(tasks))
     }
 
     async fn serve(self, tasks: base::Tasks) -> Result<(), Error> {
-        let Self { core, router, clients, others, peers, lanes, net, published, compaction, .. } = self;
+        let Self { core, router, clients, others, peers, lanes, net, published, compaction, is_ready, .. } = self;
         let serving = core.tasks.clone();
         let has_http = others.iter().any(|(_, serves)| *serves == Serves::Http);
         let for_clients = if has_http { Serves::Grpc } else { Serves::All };
@@ -226,7 +245,7 @@ impl Server {
             serving.spawn_critical("etcd client listener", socket.serve(lanes.clone(), Arc::new(router)));
         }
         serving.spawn_critical("etcd compactor", compactor::run(core.own_engine(), compaction));
-        serving.spawn("etcd publication", publish(core.own_engine(), peers.clone(), published));
+        serving.spawn("etcd publication", publish(core.own_engine(), peers.clone(), published, is_ready));
         let ended = tokio::select! {
             () = tasks.stopping() => {
                 hand_over(&core.own_engine(), &*peers, core.identity.member_id).await;
@@ -330,7 +349,12 @@ fn check_urls(dir: &Path, members: &[Member], own: u64, given: &[String]) -> Res
 }
 
 /// Says to the cluster that this member is there.
-async fn publish(engine: Engine, peers: Arc<Peers>, (name, client_urls): (String, Vec<String>)) {
+async fn publish(
+    engine: Engine,
+    peers: Arc<Peers>,
+    (name, client_urls): (String, Vec<String>),
+    is_ready: tokio::sync::watch::Sender<bool>,
+) {
     // Whoever knows this member from an earlier life has refused it before there is a leader.
     if let Some(mut changes) = engine.raft_changes()
         && changes.wait_for(|raft| raft.leader != 0).await.is_err()
@@ -339,7 +363,10 @@ async fn publish(engine: Engine, peers: Arc<Peers>, (name, client_urls): (String
     }
     peers.started().await;
     match engine.publish(name.clone(), client_urls.clone()).await {
-        Ok(()) => tracing::info!(name, client_urls = client_urls.join(","), "published local member to cluster through raft"),
+        Ok(()) => {
+            tracing::info!(name, client_urls = client_urls.join(","), "published local member to cluster through raft");
+            is_ready.send_replace(true);
+        }
         Err(error) => tracing::warn!(%error, "the member could not publish its name and client URLs to the cluster"),
     }
 }

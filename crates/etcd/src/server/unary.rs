@@ -73,6 +73,11 @@ where
     }
 }
 
+/// The response of a successful call.
+pub fn reply(message: &impl Reply) -> Result<Response<Body>, Status> {
+    Answer::new(message).map(respond)
+}
+
 /// A response whose body has gRPC's frames.
 pub fn respond<B>(body: B) -> Response<Body>
 where
@@ -108,7 +113,7 @@ pub fn trailers(status: &Status) -> HeaderMap {
 }
 
 /// The one message of a request.
-async fn read(mut body: GrpcBody, limit: usize) -> Result<Bytes, Status> {
+pub async fn read(mut body: GrpcBody, limit: usize) -> Result<Bytes, Status> {
     let mut data = Bytes::new();
     while !http_body::Body::is_end_stream(&body)
         && let Some(frame) = body.frame().await

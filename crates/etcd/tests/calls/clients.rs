@@ -1,7 +1,7 @@
 //! Client libraries of others do what their own documentation shows, on our server as on a real etcd.
 
 #[path = "../clients/etcd_client.rs"]
-mod examples;
+pub mod examples;
 
 use crate::common::{OurEtcd, RealEtcd, run};
 

@@ -12,6 +12,7 @@ mod gateway;
 mod http;
 mod lines;
 mod marks;
+mod proxies;
 mod refusals;
 mod snapshot;
 mod suite;

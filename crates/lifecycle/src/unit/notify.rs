@@ -56,6 +56,11 @@ async fn ping(layout: Layout, interval: std::time::Duration) {
     }
 }
 
+/// For a component that runs as its own `Type=notify` unit.
+pub fn notify_ready() {
+    send(&[NotifyState::Ready]);
+}
+
 fn send(state: &[NotifyState]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "failed to notify systemd");

@@ -20,6 +20,7 @@ mod dashboard;
 mod disk;
 mod disposable;
 mod drivers;
+mod etcd_proxies;
 mod examples;
 mod exposure;
 mod external_runtime;
@@ -93,6 +94,7 @@ const HOST_TESTS: &[HostTest] = &[
     ("disposable::real_nodes", disposable::real::run),
     ("disposable::simulated_without_root", disposable::simulated::run),
     ("disposable::a_copy_is_isolated", disposable::copy::run),
+    ("etcd_proxies::as_notify_services", etcd_proxies::run),
     ("disk::a_full_disk", disk::run),
     ("disk::a_disk_of_the_images_own", disk::images),
     ("file_limit::idle_connections_starve_nothing", file_limit::run),
