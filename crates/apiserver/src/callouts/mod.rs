@@ -161,8 +161,7 @@ impl Remote {
     /// The same with an `Authorization` header.
     pub async fn post_as(&self, path: &str, body: Bytes, limit: Duration, authorization: Option<&HeaderValue>) -> Result<Bytes, CallError> {
         let seconds = limit.as_secs() + u64::from(limit.subsec_nanos() > 0);
-        let mark = if path.contains('?') { '&' } else { '?' };
-        let path = format!("{}{path}{mark}timeout={seconds}s", if path.starts_with('/') { "" } else { "/" });
+        let path = webhook_target(path, seconds);
         let json = HeaderValue::from_static("application/json");
         let mut request = Request::builder().method(Method::POST).uri(self.url(&path)).header(CONTENT_TYPE, &json).header(ACCEPT, json);
         if let Some(authorization) = authorization {
@@ -172,6 +171,20 @@ impl Remote {
         let response = self.client.with_timeout(limit).fetch(request, MAX_ANSWER).await.map_err(|error| CallError(error.to_string()))?;
         if response.status().is_success() { Ok(response.into_body()) } else { Err(CallError(refusal(response.status(), response.body()))) }
     }
+}
+
+/// Normalizes the path as client-go does. envtest registers every webhook as `//path`.
+fn webhook_target(path: &str, timeout_seconds: u64) -> String {
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => segments.truncate(segments.len().saturating_sub(1)),
+            _ => segments.push(segment),
+        }
+    }
+    format!("/{}?{query}{}timeout={timeout_seconds}s", segments.join("/"), if query.is_empty() { "" } else { "&" })
 }
 
 /// An answer that is an error (NewGenericServerResponse in apimachinery/pkg/api/errors).
@@ -195,5 +208,15 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
             if text.is_empty() { "unknown" } else { &text }
         ),
         code => format!("the server responded with the status code {code} but did not return more information"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn webhook_paths_are_normalized() {
+        for (path, expected) in [("//mutate", "/mutate?"), ("", "/?"), ("a/./b/../c/", "/a/c?"), ("/a?to=//b", "/a?to=//b&")] {
+            assert_eq!(super::webhook_target(path, 5), format!("{expected}timeout=5s"));
+        }
     }
 }
