@@ -49,11 +49,11 @@ fn os(pod: &Pod) -> Result<(), Verdict> {
 }
 
 /// A resource that the node has not enough of, in thousandths.
-struct Shortage {
-    name: String,
-    wanted: i64,
-    used: i64,
-    capacity: i64,
+pub(crate) struct Shortage {
+    pub name: String,
+    pub wanted: i64,
+    pub used: i64,
+    pub capacity: i64,
 }
 
 fn shortages(pod: &Pod, others: &[&Pod], allocatable: &BTreeMap<String, Quantity>) -> Vec<Shortage> {
@@ -82,12 +82,18 @@ pub fn missing(pod: &Pod, others: &[&Pod], allocatable: &BTreeMap<String, Quanti
 }
 
 fn resources(pod: &Pod, others: &[&Pod], allocatable: &BTreeMap<String, Quantity>) -> Result<(), Verdict> {
-    let Some(Shortage { name, wanted, used, capacity }) = shortages(pod, others, allocatable).into_iter().next() else { return Ok(()) };
-    // CPU is counted in thousandths, everything else in units, as upstream's message does.
-    let unit = if name == "cpu" { 1 } else { 1000 };
-    let (wanted, used, capacity) = (wanted / unit, used / unit, capacity / unit);
-    let message = format!("Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}");
-    Err(rejected(format!("{NO_ROOM}{name}"), message))
+    shortages(pod, others, allocatable).into_iter().next().map_or(Ok(()), |shortage| Err(shortage.verdict()))
+}
+
+impl Shortage {
+    pub fn verdict(self) -> Verdict {
+        let Self { name, wanted, used, capacity } = self;
+        // CPU is counted in thousandths, everything else in units, as upstream's message does.
+        let unit = if name == "cpu" { 1 } else { 1000 };
+        let (wanted, used, capacity) = (wanted / unit, used / unit, capacity / unit);
+        let message = format!("Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}");
+        rejected(format!("{NO_ROOM}{name}"), message)
+    }
 }
 
 /// Whether a running pod can have another size: `pod` as it is asked for, `others` as they were granted theirs. The error is the reason and message of
@@ -121,7 +127,7 @@ fn names(pod: &Pod) -> BTreeSet<String> {
     all.filter_map(|resources| resources.requests.as_ref()).flat_map(|list| list.keys().cloned()).collect()
 }
 
-fn host_ports(pod: &Pod) -> BTreeSet<(i32, String, String)> {
+pub(crate) fn host_ports(pod: &Pod) -> BTreeSet<(i32, String, String)> {
     let containers = crate::pod::init_containers(pod).iter().filter(|c| crate::pod::is_sidecar(c)).chain(regular_containers(pod));
     let ports = containers.flat_map(|container| container.ports.iter().flatten());
     let text =
@@ -135,7 +141,10 @@ fn host_ports(pod: &Pod) -> BTreeSet<(i32, String, String)> {
 }
 
 fn ports(pod: &Pod, others: &[&Pod]) -> Result<(), Verdict> {
-    let taken: BTreeSet<_> = others.iter().flat_map(|other| host_ports(other)).collect();
+    free_ports(pod, &others.iter().flat_map(|other| host_ports(other)).collect())
+}
+
+pub(crate) fn free_ports(pod: &Pod, taken: &BTreeSet<(i32, String, String)>) -> Result<(), Verdict> {
     let any = "0.0.0.0";
     let clash = host_ports(pod)
         .into_iter()

@@ -13,6 +13,7 @@ pub struct Heard {
     pub metadata: ObjectMeta,
     pub node: String,
     pub address: Option<Ipv4Addr>,
+    pub is_finished: bool,
     json: Vec<u8>,
 }
 
@@ -37,6 +38,7 @@ impl Heard {
                 ("metadata", "uid") => from.text().map(|text| heard.metadata.uid = Some(text.into())),
                 ("metadata", "resourceVersion") => from.text().map(|text| heard.metadata.resource_version = Some(text.into())),
                 ("spec", "nodeName") => from.text().map(|text| heard.node = text.into()),
+                ("status", "phase") => from.text().map(|text| heard.is_finished = matches!(&*text, "Succeeded" | "Failed")),
                 ("status", "podIP") => from.text().map(|text| heard.address = text.parse().ok()),
                 // Half of a pod, and of no concern where nothing is mounted.
                 ("metadata", "managedFields") | ("spec", "affinity" | "tolerations" | "volumes") => {

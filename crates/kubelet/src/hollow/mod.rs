@@ -1,6 +1,7 @@
 //! Simulated nodes for tests of scale: thousands in one process, whose pods go through the kubelet's own plans and statuses over a runtime that is not
 //! there. `pod` is one look at a pod, `pods` follows all of them, `nodes` registers the nodes and keeps their leases. The API remembers everything.
 
+mod allocations;
 mod heard;
 mod nodes;
 pub mod pod;
@@ -78,6 +79,8 @@ struct Fleet {
     client: Client,
     recorder: Recorder,
     system_info: NodeSystemInfo,
+    /// By node number.
+    allocations: Vec<parking_lot::Mutex<allocations::Allocations>>,
 }
 
 impl Fleet {
@@ -122,12 +125,14 @@ pub fn adopt(options: Options, existing: &[Node], client: Client, tasks: &base::
         addresses.iter().find(|address| address.type_ == "InternalIP").map(|found| found.address.clone())
     };
     let sorted: BTreeMap<_, _> = existing.iter().filter_map(|node| Some((node.metadata.name.clone()?, address(node)))).collect();
+    let allocations = (0..options.nodes as usize + sorted.len()).map(|_| Default::default()).collect();
     let adopted = sorted.into_iter().collect();
     let labels = options::labels(&options.node_labels)?;
     let taints = options::taints(&options.register_with_taints)?;
     let runtime = RuntimeVersion { name: "hollow".into(), version: env!("CARGO_PKG_VERSION").into() };
     let recorder = Recorder::new(client.clone(), "kubelet", "");
-    let fleet = Arc::new(Fleet { adopted, labels, taints, client, recorder, system_info: info::system_info(&runtime), options });
+    let fleet =
+        Arc::new(Fleet { allocations, adopted, labels, taints, client, recorder, system_info: info::system_info(&runtime), options });
     nodes::Nodes::start(&fleet, tasks);
     pods::Pods::start(&fleet, tasks);
     Ok(())

@@ -49,6 +49,9 @@ pub(super) struct Nodes {
 
 impl Nodes {
     pub fn start(fleet: &Arc<Fleet>, tasks: &base::Tasks) {
+        // Pods may be listed before their nodes.
+        let status = fleet.status(0);
+        fleet.allocations.iter().take(fleet.options.nodes as usize).for_each(|node| node.lock().set_status(Some(&status)));
         let entries = (0..fleet.count()).map(|_| Mutex::default()).collect();
         let nodes = Arc::new(Self { fleet: fleet.clone(), entries, queue: WorkQueue::new() });
         for _ in 0..WORKERS {
@@ -73,6 +76,7 @@ impl Nodes {
             Step::Listing => self.entries.iter().for_each(|entry| entry.lock().known = Known::Absent),
             Step::Listed(node) | Step::Applied(node) => {
                 let Some(number) = entry(&node) else { return };
+                self.fleet.allocations[number as usize].lock().set_status(node.status.as_ref());
                 let known = if is_ready(&node) { Known::Ready } else { Known::NotReady };
                 let mut entry = self.entries[number as usize].lock();
                 entry.known = known;
@@ -135,11 +139,12 @@ impl Nodes {
     }
 
     async fn renew_leases(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(LEASE_PERIOD / GROUPS);
+        let groups = self.fleet.count().clamp(1, GROUPS);
+        let mut ticks = tokio::time::interval(LEASE_PERIOD / groups);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for group in (0..GROUPS).cycle() {
+        for group in (0..groups).cycle() {
             ticks.tick().await;
-            let due = (group..self.fleet.count()).step_by(GROUPS as usize);
+            let due = (group..self.fleet.count()).step_by(groups as usize);
             futures::stream::iter(due).for_each_concurrent(WORKERS, |number| self.renew_lease(number)).await;
         }
     }

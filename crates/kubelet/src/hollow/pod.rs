@@ -73,6 +73,13 @@ pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, now: Timestamp) -> Option<Lo
     Some(Look { status, events: machine.events, again })
 }
 
+/// The final status of a pod that its node does not admit.
+pub(super) fn reject(pod: &Pod, verdict: &Verdict, node_ip: &str, now: Timestamp) -> Look {
+    let machine = Machine { pod, now, runtime: remembered(pod), reasons: Reasons::new(), events: Vec::new(), again: None };
+    let status = machine.status(Some(verdict), &NodeView { host_ips: &[node_ip.to_owned()], now: api_time(now) }, true);
+    Look { status, events: Vec::new(), again: None }
+}
+
 impl Machine<'_> {
     fn status(&self, verdict: Option<&Verdict>, view: &NodeView<'_>, terminal: bool) -> PodStatus {
         let (resize, probes) = (Resize::new(self.pod), self.probes().0);

@@ -1,22 +1,21 @@
 //! All pods of the hollow nodes: what a look at one says is written to the API. Of a pod to which nothing happens only a revision is kept.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::Pod;
+use base::hash::{HashMap, HashSet};
 use client::meta::revision_of;
 use client::watch::{Step, follow};
 use client::{Api, EventType, Selection, WorkQueue};
 use codec::Codec;
-use hashbrown::HashMap;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 
+use super::Fleet;
 use super::heard::Heard;
-use super::pod::{Look, look};
-use super::{Fleet, POD_ADDRESSES};
+use super::pod::{Look, look, reject};
 use crate::objects::{api_text, has_reason};
 use crate::pod::{api_status, name, namespace};
 use crate::status_manager::{delete, same, status_patch};
@@ -46,14 +45,20 @@ pub(super) struct Pods {
     waiting: Mutex<HashMap<String, Arc<Heard>>>,
     /// By the hash of the UID.
     done: Mutex<HashMap<u64, Done>>,
-    addresses: Mutex<Addresses>,
+    /// The pods that a list in progress has named.
+    listed: Mutex<HashSet<u64>>,
     queue: WorkQueue<String>,
 }
 
 impl Pods {
     pub fn start(fleet: &Arc<Fleet>, tasks: &base::Tasks) {
-        let addresses = Mutex::new(Addresses(vec![[0; 4]; fleet.count() as usize]));
-        let pods = Self { fleet: fleet.clone(), waiting: Mutex::default(), done: Mutex::default(), addresses, queue: WorkQueue::new() };
+        let pods = Self {
+            fleet: fleet.clone(),
+            waiting: Mutex::default(),
+            done: Mutex::default(),
+            listed: Mutex::default(),
+            queue: WorkQueue::new(),
+        };
         let (pods, group) = (Arc::new(pods), tasks.clone());
         tasks.spawn_restarting("hollow-pod-watch", move || pods.clone().follow(group.clone()));
     }
@@ -82,8 +87,9 @@ impl Pods {
         match step {
             Step::Listed(pod) | Step::Applied(pod) => {
                 let Some(node) = self.fleet.number(&pod.node) else { return };
-                if let Some(address) = pod.address {
-                    self.addresses.lock().keep(node, address);
+                self.account(node, &pod);
+                if is_listed {
+                    self.listed.lock().insert(hash(&pod));
                 }
                 match self.done(&pod) {
                     // A store that was restored has lower revisions.
@@ -93,17 +99,63 @@ impl Pods {
                 }
                 let uid = pod.uid().to_owned();
                 self.waiting.lock().insert(uid.clone(), pod);
-                self.queue.add(uid);
+                // Admission needs the complete list.
+                if !is_listed {
+                    self.queue.add(uid);
+                }
             }
             Step::Deleted(pod) => {
                 let Some(node) = self.fleet.number(&pod.node) else { return };
-                if let Some(address) = pod.address {
-                    self.addresses.lock().give_back(node, address);
-                }
                 self.waiting.lock().remove(pod.uid());
+                self.fleet.allocations[node as usize].lock().release(hash(&pod));
                 self.done.lock().remove(&hash(&pod));
             }
-            Step::Listing | Step::Complete | Step::Seen(_) => {}
+            Step::Listing => self.listed.lock().clear(),
+            Step::Complete => self.finish_list(),
+            Step::Seen(_) => {}
+        }
+    }
+
+    /// Forgets the pods that were removed while there was no watch, and queues the others.
+    fn finish_list(&self) {
+        let (listed, mut waiting) = (std::mem::take(&mut *self.listed.lock()), self.waiting.lock());
+        waiting.retain(|_, pod| listed.contains(&hash(pod)));
+        self.done.lock().retain(|id, _| listed.contains(id));
+        self.fleet.allocations.iter().for_each(|node| node.lock().retain(|id| listed.contains(&id)));
+        waiting.keys().for_each(|uid| self.queue.add(uid.clone()));
+    }
+
+    /// Runs in watch order, so that a pod's resources are free before its successor is admitted.
+    fn account(&self, node: u32, heard: &Heard) {
+        let (id, mut allocations) = (hash(heard), self.fleet.allocations[node as usize].lock());
+        if heard.is_finished {
+            allocations.release(id);
+        } else if let Some(address) = heard.address.filter(|address| allocations.address(id) != Some(*address))
+            && let Ok(pod) = heard.pod()
+        {
+            allocations.insert(id, &pod, address);
+        }
+    }
+
+    fn admit_and_look(&self, node: u32, heard: &Heard, pod: &Pod) -> Option<Look> {
+        let (id, mut allocations) = (hash(heard), self.fleet.allocations[node as usize].lock());
+        let address = match heard.address {
+            address if heard.is_finished || pod.metadata.deletion_timestamp.is_some() => Ok(address),
+            Some(address) => {
+                // It may have been resized.
+                allocations.insert(id, pod, address);
+                Ok(Some(address))
+            }
+            None => allocations.admit(node, id, pod).map(Some),
+        };
+        if heard.is_finished {
+            allocations.release(id);
+        }
+        drop(allocations);
+        let (node_ip, now) = (self.fleet.address(node), base::clock::now());
+        match address {
+            Ok(address) => look(pod, &node_ip, &address.map(|address| address.to_string()).unwrap_or_default(), now),
+            Err(verdict) => Some(reject(pod, &verdict, &node_ip, now)),
         }
     }
 
@@ -137,7 +189,12 @@ impl Pods {
         };
         let mut waiting = self.waiting.lock();
         // One that is gone meanwhile is not there any more.
-        let Some(known) = waiting.get_mut(heard.uid()) else { return Ok(()) };
+        let Some(known) = waiting.get_mut(heard.uid()) else {
+            if let Some(node) = node {
+                self.fleet.allocations[node as usize].lock().release(hash(heard));
+            }
+            return Ok(());
+        };
         if let Some(Settled { revision, again }) = &settled {
             self.done.lock().insert(hash(heard), Done { revision: *revision, rests: again.is_none() });
         }
@@ -157,16 +214,10 @@ impl Pods {
     /// Looks at a pod and writes what has become of it. `None`: it is gone or has changed.
     async fn carry_on(&self, node: u32, heard: &Arc<Heard>) -> Result<Option<Settled>, kube::Error> {
         let mut pod = heard.pod().map_err(kube::Error::SerdeError)?;
-        let address = heard.address.unwrap_or_else(|| self.addresses.lock().take(node));
-        let found = look(&pod, &self.fleet.address(node), &address.to_string(), base::clock::now());
+        let found = self.admit_and_look(node, heard, &pod);
         let mut again = found.as_ref().and_then(|look| look.again).map(|delay| (delay, heard.clone()));
         if let Some(look) = found.filter(|look| !same(api_status(&pod), &look.status)) {
-            let Some(written) = self.write(&pod, &look).await? else {
-                if heard.address.is_none() {
-                    self.addresses.lock().give_back(node, address);
-                }
-                return Ok(None);
-            };
+            let Some(written) = self.write(&pod, &look).await? else { return Ok(None) };
             let mut about = client::object_ref(&pod);
             for (reason, note, field) in look.events {
                 about.field_path = Some(field);
@@ -199,52 +250,4 @@ impl Pods {
 
 fn hash(pod: &Heard) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(pod.uid())
-}
-
-/// For each node the last bytes of the addresses that its pods have.
-struct Addresses(Vec<[u64; 4]>);
-
-impl Addresses {
-    fn place(node: u32, address: Ipv4Addr) -> Option<(usize, u64)> {
-        let last = u32::from(address).checked_sub(POD_ADDRESSES + (node << 8)).filter(|last| *last < 256)?;
-        Some((last as usize / 64, 1 << (last % 64)))
-    }
-
-    fn keep(&mut self, node: u32, address: Ipv4Addr) {
-        if let Some((word, bit)) = Self::place(node, address) {
-            self.0[node as usize][word] |= bit;
-        }
-    }
-
-    fn give_back(&mut self, node: u32, address: Ipv4Addr) {
-        if let Some((word, bit)) = Self::place(node, address) {
-            self.0[node as usize][word] &= !bit;
-        }
-    }
-
-    /// Nodes take fewer pods than they have addresses; should all be taken, the last one is given out again.
-    fn take(&mut self, node: u32) -> Ipv4Addr {
-        let taken = self.0[node as usize];
-        let last = (1..255u32).find(|last| taken[*last as usize / 64] & (1 << (last % 64)) == 0).unwrap_or(254);
-        let address = Ipv4Addr::from(POD_ADDRESSES + (node << 8) + last);
-        self.keep(node, address);
-        address
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_are_given_out_once() {
-        let mut addresses = Addresses(vec![[0; 4]; 3]);
-        addresses.keep(2, Ipv4Addr::new(100, 64, 2, 1));
-        assert_eq!([addresses.take(2), addresses.take(2)], [Ipv4Addr::new(100, 64, 2, 2), Ipv4Addr::new(100, 64, 2, 3)]);
-        addresses.give_back(2, Ipv4Addr::new(100, 64, 2, 2));
-        // Of another node.
-        addresses.keep(2, Ipv4Addr::new(100, 64, 1, 2));
-        assert_eq!(addresses.take(2), Ipv4Addr::new(100, 64, 2, 2));
-        assert_eq!(addresses.take(1), Ipv4Addr::new(100, 64, 1, 1));
-    }
 }
