@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::core::v1::{Pod, PodCondition};
-use api::meta::v1::{StatusCause, StatusDetails};
+use api::meta::v1::{DeleteOptions, StatusCause, StatusDetails};
 use api::policy::v1::{Eviction, PodDisruptionBudget};
 use api::selector::Selector;
 use api::{Reason, StatusError};
@@ -23,6 +23,8 @@ use crate::pipeline::route::Path;
 use crate::transport::body::Body;
 use crate::transport::negotiate::content_type;
 
+const ATTEMPTS: usize = 20;
+
 pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let eviction = read(call, bytes)?;
     let name = call.name().to_owned();
@@ -33,19 +35,50 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
     let dry = call.is_dry_run()? || dry_run(call, asked.map(String::as_str))?;
     let eviction = stages::admit_body(call, Step::new(Operation::Create, &name, dry), eviction).await?;
     let options = eviction.delete_options.unwrap_or_default();
-    let entry = get::read(call, &name).await?.ok_or_else(|| call.not_found(&name))?;
+    let mut retries = 0..ATTEMPTS;
+    loop {
+        match evict(call, &name, options.clone(), dry).await? {
+            Attempt::Evicted => return super::success(call, 201),
+            Attempt::PodChanged(error) => _ = retries.next().ok_or(error)?,
+        }
+    }
+}
+
+enum Attempt {
+    Evicted,
+    PodChanged(StatusError),
+}
+
+async fn evict(call: &Call, name: &str, mut options: DeleteOptions, dry: bool) -> Result<Attempt, StatusError> {
+    let entry = get::read(call, name).await?.ok_or_else(|| call.not_found(name))?;
     let object = convert::decode(&call.resource, &entry)?;
     let pod = object.get::<Pod>().ok_or_else(|| StatusError::internal("evictions are for pods"))?;
     if !ignores_budgets(pod) {
         spend(call, pod, dry).await?;
     }
+    let preconditions = options.preconditions.get_or_insert_default();
+    let is_same_pod = preconditions.uid.is_none() || preconditions.uid == pod.metadata.uid;
     // Who asks for one version of the pod would not get it after a change.
-    let asks_for_version = options.preconditions.as_ref().is_some_and(|wanted| wanted.resource_version.is_some());
-    if !dry && !asks_for_version {
-        update_status(call, ("", "v1", "pods"), &name, dry, &mut |_, current| targeted(current), Ownership::Keep).await?;
+    let marks = !dry && is_same_pod && preconditions.resource_version.is_none();
+    if marks {
+        let marked = update_status(call, ("", "v1", "pods"), name, dry, &mut |_, current| targeted(current, pod), Ownership::Keep).await;
+        let revision = match marked {
+            Err(error) if error.is(Reason::Conflict) => return Ok(Attempt::PodChanged(error)),
+            marked => marked?,
+        };
+        preconditions.uid.clone_from(&pod.metadata.uid);
+        // A pod that was not charged to a budget must not become ready before it is deleted.
+        preconditions.resource_version = (!is_ready(pod) && pod.metadata.deletion_timestamp.is_none()).then(|| revision.to_string());
     }
-    delete::run(call, Step { is_admitted: true, ..Step::new(Operation::Delete, &name, dry) }, &options).await?;
-    super::success(call, 201)
+    match delete::run(call, Step { is_admitted: true, ..Step::new(Operation::Delete, name, dry) }, &options).await {
+        Err(error) if marks && error.is(Reason::Conflict) => Ok(Attempt::PodChanged(error)),
+        deleted => deleted.map(|_| Attempt::Evicted),
+    }
+}
+
+fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 /// Clients still send policy/v1beta1, which has the same fields and is served nowhere else.
@@ -73,6 +106,10 @@ fn ignores_budgets(pod: &Pod) -> bool {
 
 /// Takes one disruption from the budget that covers the pod; 429 where none is left.
 async fn spend(call: &Call, pod: &Pod, dry_run: bool) -> Result<(), StatusError> {
+    // A budget that was just created through another server must count.
+    if let Some(budgets) = call.core.objects.collection::<PodDisruptionBudget>() {
+        call.core.cache.source(budgets).reach_newest().await?;
+    }
     let budgets = call.core.objects.list::<PodDisruptionBudget>(call.namespace());
     let covering: Vec<Arc<PodDisruptionBudget>> = budgets.into_iter().filter(|b| covers(b, pod)).collect();
     let budget = match covering.as_slice() {
@@ -89,10 +126,12 @@ async fn spend(call: &Call, pod: &Pod, dry_run: bool) -> Result<(), StatusError>
     }
     let (budget, pod) = [budget.metadata.name.clone(), pod.metadata.name.clone()].map(Option::unwrap_or_default).into();
     let ownership = Ownership::Update("kube-apiserver".into());
-    update_status(call, ("policy", "v1", "poddisruptionbudgets"), &budget, dry_run, &mut |_, current| spent(current, &pod), ownership).await
+    update_status(call, ("policy", "v1", "poddisruptionbudgets"), &budget, dry_run, &mut |_, current| spent(current, &pod), ownership)
+        .await
+        .map(drop)
 }
 
-/// Changes a status in the server's own name.
+/// Changes a status in the server's own name, and returns the object's revision.
 async fn update_status(
     call: &Call,
     (group, version, plural): (&str, &str, &str),
@@ -100,7 +139,7 @@ async fn update_status(
     dry_run: bool,
     make: &mut Make<'_>,
     ownership: Ownership,
-) -> Result<(), StatusError> {
+) -> Result<i64, StatusError> {
     let Some(resource) = call.core.table.now().find(group, version, plural).cloned() else {
         return Err(StatusError::internal(format!("{plural} are not served")));
     };
@@ -118,14 +157,16 @@ async fn update_status(
         ..Path::default()
     };
     let mut inner = Call { resource, path, query, record: Arc::default(), verb: "update", ..call.shallow() };
-    update_with(&mut inner, make, ownership).await?;
-    Ok(())
+    Ok(update_with(&mut inner, make, ownership).await?.entry().revision)
 }
 
 /// Says on the pod why it goes, for controllers that judge failures (KEP-3329).
-fn targeted(current: &Current) -> Result<Box<dyn kinds::Object>, StatusError> {
+fn targeted(current: &Current, checked: &Pod) -> Result<Box<dyn kinds::Object>, StatusError> {
     const KIND: &str = "DisruptionTarget";
     let mut pod = current.object.get::<Pod>().cloned().ok_or_else(|| StatusError::internal("not a Pod"))?;
+    if pod.metadata.uid != checked.metadata.uid || (is_ready(&pod) && !is_ready(checked)) {
+        return Err(StatusError::new(Reason::Conflict, "the pod changed while its disruption budget was checked"));
+    }
     let conditions = pod.status.get_or_insert_default().conditions.get_or_insert_default();
     let known = conditions.iter().position(|condition| condition.type_ == KIND).map(|index| conditions.remove(index));
     let since = known.filter(|known| known.status == "True").and_then(|known| known.last_transition_time);
@@ -144,8 +185,7 @@ fn targeted(current: &Current) -> Result<Box<dyn kinds::Object>, StatusError> {
 
 /// A pod that does not work may go without being counted, if enough others do or the budget says so (KEP-3017).
 fn costs_nothing(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    if conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True") {
+    if is_ready(pod) {
         return false;
     }
     let status = budget.status.clone().unwrap_or_default();
@@ -180,7 +220,9 @@ fn spent(current: &Current, pod: &str) -> Result<Box<dyn kinds::Object>, StatusE
         let (desired, healthy) = (status.desired_healthy.unwrap_or(0), status.current_healthy.unwrap_or(0));
         return refuse(None, format!("The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"));
     }
-    status.disruptions_allowed = Some(allowed - 1);
+    if !base::simulation::injected_bug("eviction-not-charged") {
+        status.disruptions_allowed = Some(allowed - 1);
+    }
     status.disrupted_pods.get_or_insert_default().insert(pod.to_owned(), write::now());
     budget.metadata.resource_version = None;
     Ok(Box::new(budget))
