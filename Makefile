@@ -39,6 +39,7 @@ help:
 	@echo "make vm-test       test install, reboot, power loss, upgrade and restore in a Debian 13 VM (STAGE=NAME)"
 	@echo "make arm64-test    cross-compile for arm64 and run the control plane under qemu-user"
 	@echo "make sim           run the datastore's deterministic simulation (SEEDS=1000; SEED=N traces one seed)"
+	@echo "make sim-cluster   run the control plane's deterministic simulation (SEEDS=1000; SEED=N traces one seed)"
 	@echo "make fuzz          fuzz each decoder (FUZZ_SECONDS=60)"
 	@echo "make bench         run the benchmarks (BENCH=api runs only the comparison with upstream's API server)"
 	@echo "make spec          compare with upstream's OpenAPI document and fixtures (OXIKUBE_SPEC=DIR)"
@@ -142,6 +143,14 @@ target/release-%/$(BINARY):
 sim:
 	@scripts/deps build
 	cargo test --quiet --profile sim --package store --lib $(if $(SEED),many_seeds,sim::tests) -- --include-ignored --nocapture --test-threads 1
+
+# See docs/contributing/simulation.md. Without SEED or BUG, it first checks that the injected bugs are found.
+.PHONY: sim-cluster
+sim-cluster:
+	@scripts/deps build
+	cargo build --profile sim --package simulator
+	$(if $(SEED)$(BUG),,target/sim/simulator --find-bugs)
+	target/sim/simulator $(SEEDS:%=--seeds %) $(FIRST:%=--first %) $(SEED:%=--seed %) $(STEPS:%=--steps %) $(BUG:%=--bug %)
 
 dashboard:
 	@scripts/deps lint

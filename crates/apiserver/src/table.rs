@@ -65,7 +65,7 @@ pub struct Table {
     groups: HashMap<&'static str, HashMap<&'static str, HashMap<&'static str, Arc<Resource>>>>,
     all: Vec<Arc<Resource>>,
     /// By storage prefix, without `/registry/`.
-    collections: HashMap<&'static str, Arc<Collection>>,
+    collections: base::hash::HashMap<&'static str, Arc<Collection>>,
 }
 
 impl Table {

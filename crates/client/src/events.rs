@@ -45,7 +45,7 @@ pub fn read(body: Body, decoder: Shared) -> BoxStream<'static, Result<WatchEvent
         let (decoder, is_long) = (decoder.clone(), lines.len() == BATCH);
         let events = move || futures::stream::iter(lines.into_iter().map(|line| parse(&line?, &decoder)).collect::<Vec<_>>());
         match is_long {
-            true => tokio::task::spawn_blocking(events).map(|events| events.unwrap_or_else(failed)).left_future(),
+            true => base::simulation::spawn_blocking(events).map(|events| events.unwrap_or_else(failed)).left_future(),
             false => std::future::ready(events()).right_future(),
         }
     };

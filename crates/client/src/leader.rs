@@ -95,6 +95,9 @@ impl LeaderElector {
                 () = tokio::time::sleep(self.options.retry_period) => {}
             }
             let deadline = renewed + self.options.renew_deadline;
+            if base::simulation::injected_bug("leader-ignores-expiry") && base::clock::monotonic() >= deadline {
+                continue;
+            }
             match self.attempt(deadline).await {
                 Ok(true) => renewed = base::clock::monotonic(),
                 Ok(false) if !self.observed_holder_is_self() => {

@@ -261,6 +261,7 @@ fn may_not_stream(code: u16) -> bool {
 fn expired_or(error: Error) -> Result<End, Error> {
     match error {
         Error::Api(status) if status.code == 410 || status.reason == "Expired" || status.reason == "Gone" => Ok(End::Expired),
+        error if base::simulation::injected_bug("informer-blind-after-restore") => Err(error),
         Error::Api(status) if status.code == 504 && status.message.contains("Too large resource version") => Ok(End::Expired),
         error => Err(error),
     }

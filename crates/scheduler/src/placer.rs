@@ -140,7 +140,9 @@ impl Placer {
         let guest = self.guest(&queued.pod.uid);
         match decision {
             Ok(node) => {
-                self.cluster.assume(queued.pod.clone(), &node);
+                if !base::simulation::injected_bug("scheduler-forgets-placement") {
+                    self.cluster.assume(queued.pod.clone(), &node);
+                }
                 self.wake_others(&ClusterEvent::PodPlaced(&queued.pod));
                 self.admit(queued, node, now);
             }

@@ -50,12 +50,13 @@ const LAYERS: &[(&str, u8)] = &[
     ("lifecycle", 3),
     ("oxikube", 3),
     ("disposable", 3),
+    ("simulator", 3),
     ("testkit", 3),
     ("xtask", 3),
 ];
 
 /// Who may see `store`: the API server, and what composes or tests it.
-const STORE_USERS: &[&str] = &["etcd", "apiserver", "lifecycle", "disposable", "oxikube", "testkit"];
+const STORE_USERS: &[&str] = &["etcd", "apiserver", "lifecycle", "disposable", "oxikube", "simulator", "testkit"];
 
 /// Lines of a source file without its tests.
 const FILE_LIMIT: usize = 800;

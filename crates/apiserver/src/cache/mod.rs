@@ -107,7 +107,8 @@ impl Cache {
         let locate = |kv: KeyValue| self.locate(source, table, &kv.key).map(|(of, key)| (of.clone(), key.to_owned())).map(|at| (at, kv));
         let objects: Vec<_> = page.into_iter().filter_map(locate).collect();
         let index = |((collection, key), kv): ((Arc<Collection>, String), KeyValue)| (collection.clone(), read(&collection, &kv, &key));
-        tokio::task::spawn_blocking(move || objects.into_iter().map(index).collect()).map(|page| page.expect("indexing does not panic"))
+        base::simulation::spawn_blocking(move || objects.into_iter().map(index).collect())
+            .map(|page| page.expect("indexing does not panic"))
     }
 
     /// Whether a collection's objects are in this store. Others of its resource may have been left there: they are none.

@@ -25,7 +25,7 @@ pub struct Source {
     pub(super) want_progress: Notify,
     /// By the hash of a key.
     written: Box<[AtomicI64]>,
-    hasher: hashbrown::DefaultHashBuilder,
+    hasher: base::hash::RandomState,
 }
 
 impl Source {

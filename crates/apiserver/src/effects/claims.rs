@@ -47,7 +47,10 @@ impl Claims {
 
     /// Nobody else has what is taken.
     pub fn compares(&self) -> impl Iterator<Item = Compare> {
-        self.taken.iter().map(|(key, _)| Compare::mod_revision(key.clone(), 0))
+        self.taken
+            .iter()
+            .filter(|_| !base::simulation::injected_bug("allocation-not-compared"))
+            .map(|(key, _)| Compare::mod_revision(key.clone(), 0))
     }
 
     pub fn operations(&self) -> impl Iterator<Item = Op> {

@@ -2,7 +2,8 @@
 
 use std::hash::BuildHasher;
 
-use hashbrown::{DefaultHashBuilder, HashMap, HashSet, HashTable};
+use base::hash::{HashMap, HashSet, RandomState};
+use hashbrown::HashTable;
 use slab::Slab;
 
 use super::{AnyDelta, Delta};
@@ -16,7 +17,7 @@ pub(super) struct Cache {
     objects: Slab<AnyArc>,
     /// By namespace, then by the name that the object itself has.
     names: HashMap<String, HashTable<SlotIndex>>,
-    hasher: DefaultHashBuilder,
+    hasher: RandomState,
     indexes: Vec<Index>,
     /// While a list runs over a filled cache: what it has named so far.
     listed: Option<HashSet<SlotIndex>>,
@@ -56,7 +57,7 @@ impl Cache {
         if self.indexes.iter().any(|index| index.name == name) {
             return;
         }
-        let mut index = Index { name, values, entries: HashMap::new() };
+        let mut index = Index { name, values, entries: HashMap::default() };
         self.objects.iter().for_each(|(place, object)| index.change(place, None, Some(object)));
         self.indexes.push(index);
     }
@@ -67,12 +68,14 @@ impl Cache {
     }
 
     pub fn begin_list(&mut self) {
-        self.listed = (!self.objects.is_empty()).then(HashSet::new);
+        self.listed = (!self.objects.is_empty()).then(HashSet::default);
     }
 
     /// Removes what the list has not named.
     pub fn end_list(&mut self) -> Vec<AnyDelta> {
-        let Some(listed) = self.listed.take() else { return Vec::new() };
+        let Some(listed) = self.listed.take().filter(|_| !base::simulation::injected_bug("relist-keeps-deleted")) else {
+            return Vec::new();
+        };
         let gone: Vec<SlotIndex> = self.objects.iter().map(|(place, _)| place).filter(|place| !listed.contains(place)).collect();
         gone.into_iter().map(|place| Delta::Deleted(self.remove(place))).collect()
     }

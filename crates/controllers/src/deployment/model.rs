@@ -49,6 +49,9 @@ impl Entry {
 
     /// Available pods that are not about to go: the status of a set that was made smaller still has those.
     pub fn staying(&self) -> i32 {
+        if base::simulation::injected_bug("rollout-counts-leaving-pods") {
+            return self.available();
+        }
         self.available().min(self.replicas())
     }
 
@@ -161,7 +164,7 @@ impl Model {
 
     /// How many pods the new set may have now (`NewRSNewReplicas`).
     pub fn new_size(&self, current: i32) -> i32 {
-        if !self.is_rolling() {
+        if !self.is_rolling() || base::simulation::injected_bug("rollout-ignores-surge") {
             return self.replicas();
         }
         let room = self.replicas() + self.max_surge() - self.total();

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
-use hashbrown::{HashMap, HashSet};
+use base::hash::{HashMap, HashSet};
 
 pub const FOREGROUND: &str = "foregroundDeletion";
 pub const ORPHAN: &str = "orphan";
@@ -113,7 +113,7 @@ impl Graph {
     }
 
     pub fn begin_list(&mut self, kind: &Arc<Kind>) {
-        self.listing.insert(kind.clone(), HashSet::new());
+        self.listing.insert(kind.clone(), HashSet::default());
     }
 
     /// What was not listed is gone.
@@ -167,7 +167,7 @@ impl Graph {
                 namespace: namespace.clone(),
                 name: meta.name.as_deref().unwrap_or_default().into(),
                 owners: Vec::new(),
-                dependents: HashSet::new(),
+                dependents: HashSet::default(),
                 being_deleted,
                 waits_for_dependents: false,
                 orphans: false,
@@ -215,7 +215,7 @@ impl Graph {
                     namespace: namespace.into(),
                     name: owner.name.clone(),
                     owners: Vec::new(),
-                    dependents: HashSet::new(),
+                    dependents: HashSet::default(),
                     being_deleted: false,
                     waits_for_dependents: false,
                     orphans: false,

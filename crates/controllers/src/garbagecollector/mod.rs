@@ -89,7 +89,7 @@ impl GarbageCollector {
             return Ok(());
         }
         let owners = self.classify(&references, &node.namespace).await?;
-        if !owners.solid.is_empty() {
+        if !owners.solid.is_empty() && !base::simulation::injected_bug("collector-ignores-live-owner") {
             let lost: Vec<OwnerReference> = owners.dangling.into_iter().chain(owners.waiting).collect();
             return if lost.is_empty() { Ok(()) } else { self.drop_owners(&node, &latest, &lost).await };
         }

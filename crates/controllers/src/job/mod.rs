@@ -100,7 +100,8 @@ impl JobController {
             self.forget(key);
             return Ok(Next::Done);
         };
-        if !self.written.seen(key, &self.pods) || !self.own.seen(key, &self.jobs) {
+        let has_seen_pods = self.written.seen(key, &self.pods) || base::simulation::injected_bug("job-trusts-stale-cache");
+        if !has_seen_pods || !self.own.seen(key, &self.jobs) {
             return Ok(Next::After(LOOK_AGAIN));
         }
         let (Some(spec), Some(selector)) = (&job.spec, selector(&job)) else {

@@ -105,7 +105,7 @@ fn make(folder: &std::path::Path) -> std::io::Result<()> {
 }
 
 async fn blocking(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<()> {
-    let done = tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other).flatten();
+    let done = base::simulation::spawn_blocking(work).await.map_err(std::io::Error::other).flatten();
     done.map_err(|error| Error::Retry(format!("the volume's directory: {error}")))
 }
 

@@ -214,7 +214,8 @@ impl Controller for VolumeProtection {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
         let Some(volume) = self.volumes.get_key(key) else { return Ok(Next::Done) };
-        let Some(wanted) = change(&volume.metadata, VOLUME_FINALIZER, volume_phase(&volume) == "Bound") else { return Ok(Next::Done) };
+        let is_bound = volume_phase(&volume) == "Bound" && !base::simulation::injected_bug("bound-volume-unprotected");
+        let Some(wanted) = change(&volume.metadata, VOLUME_FINALIZER, is_bound) else { return Ok(Next::Done) };
         let mut volume = PersistentVolume::clone(&volume);
         set(&mut volume.metadata, VOLUME_FINALIZER, wanted);
         unless_gone(Api::<PersistentVolume>::all(self.client.clone()).replace(&key.name, &PostParams::default(), &volume).await)

@@ -197,7 +197,8 @@ impl Controller for ResourceQuotaController {
             self.wait_for_resources(key);
             next = next.min(DISCOVER_AGAIN);
         }
-        if let Some(status) = plan::plan(&quota, &known, &found) {
+        let unchanged = || base::simulation::injected_bug("status-always-written").then(|| quota.status.clone()).flatten();
+        if let Some(status) = plan::plan(&quota, &known, &found).or_else(unchanged) {
             // With its resource version: a charge since then is not lost, the objects are counted again.
             let new = ResourceQuota { status: Some(status), ..(*quota).clone() };
             status::replace(&Api::namespaced(self.client.clone(), &key.namespace), &self.own, key, &new).await?;

@@ -217,7 +217,11 @@ impl StatefulSetController {
     async fn delete(&self, key: &ObjectKey, set: &StatefulSet, pod: &KnownPod) -> Result<()> {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let only_this = Preconditions { uid: pod.metadata.uid.clone(), resource_version: None };
-        match self.api::<KnownPod>(key).delete(name, &DeleteParams::default().preconditions(only_this)).await {
+        let mut params = DeleteParams::default().preconditions(only_this);
+        if base::simulation::injected_bug("statefulset-force-deletes") {
+            params = params.grace_period(0);
+        }
+        match self.api::<KnownPod>(key).delete(name, &params).await {
             Ok(_) => {
                 self.written.deleted(key, pod);
                 self.tell(set, "delete", name, None);

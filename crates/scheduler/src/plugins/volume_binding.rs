@@ -219,7 +219,7 @@ impl Plugin for VolumeBinding {
 
     /// The next pod is placed long before anything is written for this one.
     fn reserve(&self, pod: &PodInfo, node: &NodeInfo, cluster: &Cache) -> Result<(), Rejection> {
-        if pod.claims.is_empty() {
+        if pod.claims.is_empty() || base::simulation::injected_bug("volume-promised-twice") {
             return Ok(());
         }
         let known = &cluster.volumes;
