@@ -73,7 +73,7 @@ impl Merged {
     pub fn aggregated(&self, mut local: Value) -> Value {
         for Offer { extension, resources } in &self.0 {
             let Some(items) = local["items"].as_array_mut().filter(|_| !extension.group.is_empty()) else { continue };
-            let named = || json!({"metadata": {"name": extension.group, "creationTimestamp": null}, "versions": []});
+            let named = || json!({"metadata": {"name": extension.group}, "versions": []});
             let item = self.place(items, extension, |item| item["metadata"]["name"] == extension.group, named);
             let mut version = json!({"version": extension.version, "freshness": if resources.is_some() { "Current" } else { "Stale" }});
             if let Some(resources) = resources {

@@ -97,7 +97,7 @@ impl Reviewer {
                 error: None,
             },
             None => TokenReviewStatus {
-                error: Some("[invalid bearer token, token lookup failed]".into()),
+                error: Some("invalid bearer token".into()),
                 user: Some(ApiUser::default()),
                 ..TokenReviewStatus::default()
             },

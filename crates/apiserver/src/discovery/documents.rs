@@ -158,8 +158,7 @@ pub fn aggregated(table: &Table, core: bool) -> Value {
         .map(|group| {
             let versions: Vec<Value> =
                 versions(table, group).into_iter().map(|version| aggregated_version(table, group, version)).collect();
-            let metadata =
-                if group.is_empty() { json!({"creationTimestamp": null}) } else { json!({"name": group, "creationTimestamp": null}) };
+            let metadata = if group.is_empty() { json!({}) } else { json!({"name": group}) };
             json!({"metadata": metadata, "versions": versions})
         })
         .collect();

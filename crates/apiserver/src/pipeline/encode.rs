@@ -182,7 +182,12 @@ pub fn list_head(resource: &Resource, view: View, meta: &ListMeta) -> Vec<u8> {
         return table_head(resource, view, meta, true);
     }
     let (api_version, kind) = list_kind(resource, view);
-    format!(r#"{{"kind":{kind:?},"apiVersion":{api_version:?},"metadata":{},"items":["#, meta.to_value()).into_bytes()
+    let mut metadata = meta.to_value();
+    // Upstream always sends the key for custom resources, and untyped clients index it.
+    if meta.next.is_none() && matches!((&resource.row, view.shape), (kinds::RowRef::Defined(_), Shape::Object)) {
+        metadata["continue"] = "".into();
+    }
+    format!(r#"{{"kind":{kind:?},"apiVersion":{api_version:?},"metadata":{metadata},"items":["#).into_bytes()
 }
 
 fn table_head(resource: &Resource, view: View, meta: &ListMeta, headers: bool) -> Vec<u8> {

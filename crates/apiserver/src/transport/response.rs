@@ -42,7 +42,7 @@ pub fn not_in_group(group: &str) -> Response<Body> {
 }
 
 pub fn no_such_resource() -> StatusError {
-    StatusError::new(Reason::NotFound, "the server could not find the requested resource")
+    StatusError::new(Reason::NotFound, "the server could not find the requested resource").with_object("", "", "")
 }
 
 /// A Status to embed in a watch event.
@@ -71,7 +71,7 @@ pub fn status(error: &StatusError) -> Response<Body> {
 }
 
 pub fn method_not_allowed() -> StatusError {
-    StatusError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
+    StatusError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource").with_object("", "", "")
 }
 
 pub fn not_acceptable() -> StatusError {

@@ -103,6 +103,13 @@ pub fn default(value: &mut Value, schema: &Value) {
                     fields.insert(name.clone(), default.clone());
                 }
             }
+            // Not in `prune`: a CRD's defaults may have unknown metadata fields, but an object may not.
+            if let Some(Value::Object(metadata)) = fields.get_mut("metadata")
+                && flag(schema, IS_EMBEDDED)
+                && let Some(facts) = crate::facts::type_of(crate::omit::OBJECT_META)
+            {
+                metadata.retain(|name, _| facts.field(name).is_some());
+            }
             for (name, value) in fields.iter_mut() {
                 if let Some(inner) = known(schema, name) {
                     default(value, inner);

@@ -266,27 +266,32 @@ fn embedded(path: &Path, fields: &Map<String, Value>, errors: &mut FieldErrors) 
     metadata::annotations(meta.annotations.as_ref(), &path.child("annotations"), errors);
 }
 
+/// As upstream, a failed combination has no field of its own, and is followed by the errors of the closest alternative.
 fn combinations(path: &Path, value: &Value, schema: &Value, errors: &mut FieldErrors) {
-    let fits = |schema: &Value| {
+    let check = |schema: &Value| {
         let mut found = FieldErrors::default();
         validate(path, value, schema, &mut found);
-        found.is_empty()
+        found.0
     };
-    let list = |name: &str| schema.get(name).and_then(Value::as_array).filter(|list| !list.is_empty());
-    let mut refuse = |what: &str| errors.invalid(path, value, &format!("{:?} must {what}", path.as_str()));
-    if list("anyOf").is_some_and(|list| !list.iter().any(fits)) {
-        refuse("validate at least one schema (anyOf)");
+    let refuse =
+        |errors: &mut FieldErrors, what: &str| errors.invalid(&Path::new("<nil>"), "", &format!("{:?} must {what}", path.as_str()));
+    for keyword in ["anyOf", "oneOf", "allOf"] {
+        let Some(list) = schema[keyword].as_array().filter(|list| !list.is_empty()) else { continue };
+        let results: Vec<_> = list.iter().map(check).collect();
+        match (keyword, results.iter().filter(|found| found.is_empty()).count()) {
+            ("anyOf", 0) => refuse(errors, "validate at least one schema (anyOf)"),
+            ("oneOf", 0) => refuse(errors, "validate one and only one schema (oneOf). Found none valid"),
+            ("oneOf", valid @ 2..) => {
+                refuse(errors, &format!("validate one and only one schema (oneOf). Found {valid} valid alternatives"))
+            }
+            ("allOf", 0) => refuse(errors, "validate all the schemas (allOf). None validated"),
+            ("allOf", valid) if valid < list.len() => refuse(errors, "validate all the schemas (allOf)"),
+            _ => continue,
+        }
+        errors.0.extend(if keyword == "allOf" { results.concat() } else { results.into_iter().min_by_key(Vec::len).unwrap_or_default() });
     }
-    match list("oneOf").map(|list| list.iter().filter(|schema| fits(schema)).count()) {
-        None | Some(1) => {}
-        Some(0) => refuse("validate one and only one schema (oneOf). Found none valid"),
-        Some(valid) => refuse(&format!("validate one and only one schema (oneOf). Found {valid} valid alternatives")),
-    }
-    if schema.get("not").is_some_and(fits) {
-        refuse("not validate the schema (not)");
-    }
-    for schema in list("allOf").into_iter().flatten() {
-        validate(path, value, schema, errors);
+    if schema.get("not").is_some_and(|schema| check(schema).is_empty()) {
+        refuse(errors, "not validate the schema (not)");
     }
 }
 
@@ -359,19 +364,20 @@ mod tests {
         check(
             schema.clone(),
             json!({}),
-            &[r#"spec.x: Invalid value: {}: "spec.x" must validate one and only one schema (oneOf). Found none valid"#],
+            &[
+                r#"<nil>: Invalid value: "": "spec.x" must validate one and only one schema (oneOf). Found none valid"#,
+                "spec.x.a: Required value",
+            ],
         );
         check(
             schema,
             json!({"a": 1, "b": 1}),
-            &[
-                r#"spec.x: Invalid value: {"a":1,"b":1}: "spec.x" must validate one and only one schema (oneOf). Found 2 valid alternatives"#,
-            ],
+            &[r#"<nil>: Invalid value: "": "spec.x" must validate one and only one schema (oneOf). Found 2 valid alternatives"#],
         );
         check(
             json!({"not": {"type": "string"}}),
             json!("a"),
-            &[r#"spec.x: Invalid value: "a": "spec.x" must not validate the schema (not)"#],
+            &[r#"<nil>: Invalid value: "": "spec.x" must not validate the schema (not)"#],
         );
     }
 }

@@ -31,7 +31,7 @@ pub fn conditions(errors: &mut FieldErrors, path: &Path, conditions: &[Condition
 
 fn reason(errors: &mut FieldErrors, path: &Path, reason: &str) {
     if reason.is_empty() {
-        return errors.required(path, "must be set");
+        return errors.required(path, "");
     }
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let bytes = reason.as_bytes();

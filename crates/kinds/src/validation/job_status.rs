@@ -167,6 +167,6 @@ fn changes(errors: &mut FieldErrors, status: &JobStatus, before: &JobStatus, spe
     }
     let resumes = holds(before, "Suspended") && !holds(status, "Suspended");
     if before.start_time.is_some() && status.start_time != before.start_time && spec.suspend != Some(true) && !resumes {
-        errors.required(&path.child("startTime"), "startTime cannot be removed for unsuspended job");
+        errors.invalid(&path.child("startTime"), &super::shown(&status.start_time), "field is immutable for unsuspended job once set");
     }
 }

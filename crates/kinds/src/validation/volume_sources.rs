@@ -205,7 +205,9 @@ fn storage_os(errors: &mut FieldErrors, path: &Path, volume: &Value) {
 
 /// The name of a CSI driver, wherever it stands.
 pub fn driver_name(errors: &mut FieldErrors, path: &Path, name: &str) {
-    super::required(errors, path, name, "");
+    if name.is_empty() {
+        return errors.required(path, "");
+    }
     if name.len() > 63 {
         errors.too_long(path, 63);
     }

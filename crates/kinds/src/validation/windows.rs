@@ -127,7 +127,7 @@ pub fn system(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
             });
         }
         "windows" => windows_pod(errors, path, spec),
-        "" => required(errors, &path.child("os").child("name"), "", "cannot be empty"),
+        "" => required(errors, &path.child("os").child("name"), "", ""),
         other => errors.not_supported(&path.child("os"), other, &["linux", "windows"]),
     }
 }

@@ -13,7 +13,7 @@ use crate::expressions::REQUEST_BUDGET;
 /// The most that one rule may cost for all values of an object, and all rules of a version together (apis/apiextensions/validation/validation.go).
 const RULE_LIMIT: u64 = 10_000_000;
 const TOTAL_LIMIT: u64 = 100_000_000;
-const REASONS: &[&str] = &["FieldValueRequired", "FieldValueForbidden", "FieldValueInvalid", "FieldValueDuplicate"];
+const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 struct Check<'e, 's> {
     errors: &'e mut FieldErrors,

@@ -96,7 +96,7 @@ fn definitions_are_checked() {
         (json!({"rule": "self.replicas > 0"}), ""),
         (json!({"rule": " "}), "rule: Required value: rule is not specified"),
         (json!({"rule": "true\n", "message": "a\nb"}), r#"message: Invalid value: "a\nb": must not contain line breaks"#),
-        (json!({"rule": "true", "reason": "Bad"}), r#"reason: Unsupported value: "Bad": supported values: "FieldValueRequired""#),
+        (json!({"rule": "true", "reason": "Bad"}), r#"reason: Unsupported value: "Bad": supported values: "FieldValueDuplicate""#),
         (json!({"rule": "true", "fieldPath": ".no"}), "must be a valid path: does not refer to a valid field"),
         (json!({"rule": "true", "fieldPath": "no"}), "must be a valid path: expected [ or . but got: no"),
         (

@@ -41,7 +41,7 @@ pub fn policy(errors: &mut FieldErrors, path: &Path, policy: &Policy<'_>) -> Env
         match variable.name.trim() {
             "" => errors.required(&path.child("name"), "name is not specified"),
             _ if !is_identifier(&variable.name) => {
-                errors.invalid(&path.child("name"), &variable.name, "name is not a valid CEL identifier");
+                errors.invalid(&path.child("name"), &variable.name, "must be a valid CEL identifier");
             }
             _ => {}
         }

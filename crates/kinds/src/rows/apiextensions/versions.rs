@@ -49,7 +49,7 @@ fn version(errors: &mut FieldErrors, path: &Path, (index, version): (usize, &Cus
     let subresources = version.subresources.as_ref();
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()).map(shown);
     let Some(mut schema) = schema else {
-        errors.required(&path.child("versions").index(index).child("schema").child("openAPIV3Schema"), "schemas are required");
+        errors.required(&path.child("versions").index(index).child("schema").child("openAPIV3Schema"), "");
         return;
     };
     crate::custom::structure::make_whole(&mut schema);

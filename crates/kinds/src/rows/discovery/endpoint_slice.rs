@@ -10,7 +10,6 @@ use crate::defaults::{set, set_text};
 use crate::kind::{Column, Kind, KindInfo};
 use crate::printing::{AGE, NAME, UNSET, age, column, first_few, name};
 use crate::rows::core::endpoints::endpoint_ip;
-use crate::rows::hooks::all_is_spec;
 use crate::validation::{IMMUTABLE, each, metadata, one_of, one_of_present, optional_text};
 use crate::warnings::addresses;
 
@@ -75,7 +74,10 @@ impl Kind for EndpointSlice {
         found
     }
 
-    all_is_spec!();
+    /// Labels count too: they say which Service the slice belongs to.
+    fn spec_changed(&self, old: &Self) -> bool {
+        self.metadata.labels != old.metadata.labels || self.endpoints != old.endpoints || self.ports != old.ports
+    }
 
     fn columns() -> &'static [Column] {
         const { &[NAME, column("AddressType", "string"), column("Ports", "string"), column("Endpoints", "string"), AGE] }

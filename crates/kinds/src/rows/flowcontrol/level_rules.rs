@@ -9,7 +9,7 @@ const MAX_HASH_BITS: f64 = 60.0;
 
 pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &PriorityLevelConfigurationSpec, is_exempt: bool) {
     if is_exempt != (spec.type_ == "Exempt") {
-        errors.invalid(&path.child("type"), &spec.type_, "type must be 'Exempt' if and only if name is 'exempt'");
+        errors.invalid(&path.child("type"), &spec.type_, "must be 'Exempt' if and only if `name` is 'exempt'");
     }
     match spec.type_.as_str() {
         "Exempt" => {

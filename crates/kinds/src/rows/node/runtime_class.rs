@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::defaults::resource_list;
 use crate::kind::{Column, Kind, KindInfo, Scope};
 use crate::printing::{AGE, NAME, age, column, name};
-use crate::validation::{each, immutable, metadata, resources, scheduling};
+use crate::validation::{immutable, metadata, required_text, resources, scheduling};
 use crate::warnings::labels;
 
 impl Kind for RuntimeClass {
@@ -17,6 +17,7 @@ impl Kind for RuntimeClass {
         scope: Scope::Cluster,
         schema: "io.k8s.api.node.v1.RuntimeClass",
         unconditional_update: false,
+        create_on_update: true,
         ..KindInfo::of::<Self>()
     };
 
@@ -27,7 +28,7 @@ impl Kind for RuntimeClass {
     }
 
     fn validate(&self, errors: &mut FieldErrors) {
-        each(errors, &Path::new("handler"), &self.handler, names::dns_label(&self.handler));
+        required_text(errors, &Path::new("handler"), &self.handler, names::dns_label);
         if let Some(overhead) = &self.overhead {
             // The rules of a container's limits, whose name the errors have as upstream's.
             let limits = ResourceRequirements { limits: overhead.pod_fixed.clone(), ..Default::default() };

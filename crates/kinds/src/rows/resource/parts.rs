@@ -119,7 +119,7 @@ fn selector_fault(expression: &str) -> Result<(), String> {
     static ENV: LazyLock<Env> = LazyLock::new(|| Env::default().with("device", Type::Dyn));
     match expressions::compile(&ENV, expression, &[])?.ty() {
         Type::Bool | Type::Dyn => Ok(()),
-        _ => Err("must evaluate to bool or the unknown type".into()),
+        other => Err(format!("must evaluate to bool or the unknown type, not {other}")),
     }
 }
 

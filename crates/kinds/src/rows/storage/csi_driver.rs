@@ -61,6 +61,14 @@ impl Kind for CSIDriver {
         immutable(errors, &path.child("volumeLifecycleModes"), new, old);
     }
 
+    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
+        let has_tokens = self.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty());
+        let is_changed = old.is_none_or(|old| old.spec.token_requests != self.spec.token_requests);
+        let warning = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging \
+                       of tokens in volume attributes";
+        Vec::from_iter((has_tokens && is_changed && self.spec.service_account_token_in_secrets.is_none()).then(|| warning.to_owned()))
+    }
+
     all_is_spec!();
 
     fn columns() -> &'static [Column] {

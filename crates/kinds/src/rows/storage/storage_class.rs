@@ -37,15 +37,9 @@ impl Kind for StorageClass {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        if self.parameters != old.parameters {
-            errors.forbidden(&Path::new("parameters"), "updates to parameters are forbidden.");
-        }
-        if self.provisioner != old.provisioner {
-            errors.forbidden(&Path::new("provisioner"), "updates to provisioner are forbidden.");
-        }
-        if self.reclaim_policy != old.reclaim_policy {
-            errors.forbidden(&Path::new("reclaimPolicy"), "updates to reclaimPolicy are forbidden.");
-        }
+        immutable(errors, &Path::new("parameters"), &self.parameters, &old.parameters);
+        immutable(errors, &Path::new("provisioner"), &self.provisioner, &old.provisioner);
+        immutable(errors, &Path::new("reclaimPolicy"), &self.reclaim_policy, &old.reclaim_policy);
         immutable(errors, &Path::new("volumeBindingMode"), &self.volume_binding_mode, &old.volume_binding_mode);
     }
 

@@ -49,7 +49,16 @@ impl Kind for VolumeAttachment {
     }
 
     fn columns() -> &'static [Column] {
-        const { &[NAME, column("Attacher", "string"), column("PV", "string"), column("Node", "string"), column("Attached", "boolean"), AGE] }
+        const {
+            &[
+                NAME,
+                Column { format: "name", ..column("Attacher", "string") },
+                column("PV", "string"),
+                column("Node", "string"),
+                column("Attached", "boolean"),
+                AGE,
+            ]
+        }
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {

@@ -162,8 +162,12 @@ fn access(kind: &str) -> Option<Value> {
         "RoleBinding" | "ClusterRoleBinding" => json!({"roleRef": {"kind": "ClusterRole", "name": "view"}, "subjects": subjects()}),
         "CertificateSigningRequest" => json!({"spec": {
             "signerName": "kubernetes.io/kube-apiserver-client", "usages": ["client auth"],
-            // "-----BEGIN CERTIFICATE REQUEST-----"
-            "request": "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0="
+            // crates/pki/testdata/two-groups.csr
+            "request": "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlIb01JR1BBZ0VBTUMweEhEQUxCZ05WQkFvTUJHUmxkbk13RFFZRFZRUUtEQV\
+                poWkcxcGJuTXhEVEFMQmdOVgpCQU1NQkdwaGJtVXdXVEFUQmdjcWhrak9QUUlCQmdncWhrak9QUU1CQndOQ0FBU3hNWTJyTVBzN1oyVHpmS3NO\
+                CnZIdkFwdVlTeDRuWUFnY0xWRHFOc1R1cUIvRThoK2Z1MDBGVXZmS3ZyUGlLZnB0VUljQ0dPajNiM0xadWFuNVQKUlZkUG9BQXdDZ1lJS29aSX\
+                pqMEVBd0lEU0FBd1JRSWdmZldnZDB1SW9TWFRiTlJLV1JCWmY0bzNPZHN4ME1VUAo5emgxVk9zUWZFd0NJUURibXVWeW1RQU5DQ1dqVXdYdUZl\
+                cEQ3RGFUclZMQlVRWm1DRlBsYUNIN1V3PT0KLS0tLS1FTkQgQ0VSVElGSUNBVEUgUkVRVUVTVC0tLS0tCg=="
         }}),
         // "-----BEGIN CERTIFICATE-----" is all that is looked at.
         "ClusterTrustBundle" => json!({"spec": {"trustBundle": "-----BEGIN CERTIFICATE-----\n"}}),
@@ -234,7 +238,7 @@ fn server(kind: &str) -> Option<Value> {
         "ValidatingAdmissionPolicyBinding" => json!({"spec": {"policyName": "a", "validationActions": ["Deny"]}}),
         "MutatingAdmissionPolicy" => json!({"spec": {
             "matchConstraints": {"resourceRules": rules()}, "reinvocationPolicy": "Never",
-            "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": "[]"}}]
+            "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": "[JSONPatch{op: 'remove', path: '/a'}]"}}]
         }}),
         "MutatingAdmissionPolicyBinding" => json!({"spec": {"policyName": "a"}}),
         "CustomResourceDefinition" => json!({

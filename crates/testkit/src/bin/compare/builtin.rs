@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
+use testkit::wait;
 
 use crate::normalize::index_by;
 use crate::servers::{MERGE_PATCH, Server};
@@ -37,6 +39,19 @@ impl Resource {
         format!("{}/{}", self.collection, text(&object["metadata"]["name"]))
     }
 
+    /// Waits for the status that the server's own controllers give some kinds.
+    fn create(&self, server: &Server, object: &Value) -> Result<Value> {
+        let created = server.send("POST", &self.collection, &[], object)?;
+        let is_final = |condition: &Value| condition["type"] == "Dangling" || condition["reason"] == "InitialNamesAccepted";
+        if created["code"] == 201 && matches!(text(&object["kind"]), "CustomResourceDefinition" | "FlowSchema") {
+            wait::until(Duration::from_secs(60), &self.name, || {
+                let conditions = server.get(&self.path(object))?["body"]["status"]["conditions"].take();
+                items(&conditions).iter().any(is_final).then_some(()).context("it has no status yet")
+            })?;
+        }
+        Ok(created)
+    }
+
     /// No controller runs that would remove finalizers.
     fn remove(&self, server: &Server, path: &str) -> Result<()> {
         server.send("DELETE", &format!("{path}?gracePeriodSeconds=0"), &[], &Value::Null)?;
@@ -44,7 +59,7 @@ impl Resource {
         if self.name == "v1/Namespace" {
             server.send("PUT", &format!("{path}/finalize"), &[], &changed(server.get(path)?["body"].take(), "spec: {}")?)?;
         }
-        Ok(())
+        server.wait_for(path, 404).map(drop)
     }
 }
 
@@ -101,7 +116,9 @@ pub fn verbs(comparison: &mut Comparison, resource: &Resource) -> Result<()> {
     let Resource { name, collection, fixture, .. } = resource;
     let (path, none) = (resource.path(fixture), &Value::Null);
     let mut case = |step: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &Value| {
-        comparison.case(&format!("verbs {name} {step}"), |server| server.send(method, path, headers, body))
+        comparison.case(&format!("verbs {name} {step}"), |server| {
+            if step == "create" { resource.create(server, body) } else { server.send(method, path, headers, body) }
+        })
     };
     case("create empty", "POST", &format!("{collection}?dryRun=All"), &[], &json!({"metadata": fixture["metadata"]}))?;
     case("get missing", "GET", &path, &[], none)?;
@@ -156,7 +173,7 @@ pub fn rules(comparison: &mut Comparison, resources: &[Resource]) -> Result<()> 
 
 fn update(server: &Server, resource: &Resource, write: &str, before: &str, change: &str) -> Result<Value> {
     let object = changed(resource.fixture.clone(), before)?;
-    let (path, created) = (resource.path(&object), server.send("POST", &resource.collection, &[], &object)?);
+    let (path, created) = (resource.path(&object), resource.create(server, &object)?);
     if created["code"] != 201 {
         return Ok(created);
     }

@@ -20,6 +20,12 @@ pub fn response(mut response: Value) -> Value {
         warnings.sort_by_key(Value::to_string);
     }
     mask(&mut response);
+    if response["code"] == 409
+        && let Some(Value::Array(conflicts)) = response.pointer_mut("/body/details/causes")
+    {
+        conflicts.sort_by_key(Value::to_string);
+        response["body"]["message"] = json!(text(&response["body"]["message"]).lines().next());
+    }
     if response["body"]["reason"] == "Invalid" && response["body"]["details"]["causes"].is_array() {
         group_causes(&mut response["body"]);
     }
@@ -56,11 +62,25 @@ fn group_causes(status: &mut Value) {
     let mut grouped = Map::new();
     for cause in &causes {
         let messages = grouped.entry(text(&cause["field"])).or_insert(Value::Null);
-        *messages =
-            json!(format!("{}[{}] {}; ", text(messages), text(&cause["reason"]).trim_start_matches("FieldValue"), text(&cause["message"])));
+        *messages = json!(format!(
+            "{}[{}] {}; ",
+            text(messages),
+            text(&cause["reason"]).trim_start_matches("FieldValue"),
+            without_struct(text(&cause["message"]))
+        ));
     }
     status["details"]["causes"] = grouped.into();
     status["message"] = json!(text(&status["message"]).split(" is invalid").next());
+}
+
+/// Upstream prints an invalid struct with the field names of its internal Go type, and we with those of the API.
+fn without_struct(message: &str) -> String {
+    let Some((start, rest)) = message.split_once(" value: ") else { return message.to_owned() };
+    let mut values = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
+    match values.next() {
+        Some(Ok(Value::Object(_) | Value::Array(_) | Value::Null)) => format!("{start} value: _{}", &rest[values.byte_offset()..]),
+        _ => message.to_owned(),
+    }
 }
 
 /// Turns a list into a map, so that a missing item does not shift the others.

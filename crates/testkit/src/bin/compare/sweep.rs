@@ -28,6 +28,10 @@ pub fn run(comparison: &mut Comparison, resources: &[Resource]) -> Result<()> {
         }
         for (path, value) in walk.changes.drain(..) {
             let (name, mut object) = (format!("sweep {} {path}: {value}", resource.name), resource.fixture.clone());
+            if object["kind"] == "PersistentVolume" {
+                // A second volume source would not be validated.
+                fixtures::put(&mut object, "spec.hostPath", Value::Null);
+            }
             fixtures::put(&mut object, &path, value);
             comparison.case(&name, |server| resource.dry_run(server, &object))?;
         }
