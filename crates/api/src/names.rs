@@ -141,7 +141,7 @@ pub fn qualified_name(text: &str) -> Vec<String> {
         }
         _ => {
             let rule = regex_error(MESSAGE, QUALIFIED, &EXAMPLES);
-            return vec![format!("a qualified name {rule} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')")];
+            return vec![format!("a valid label key {rule} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')")];
         }
     };
     if name.is_empty() {

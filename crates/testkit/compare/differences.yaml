@@ -45,6 +45,7 @@
   - when pod `restartPolicy` is
   - StorageClass update *are forbidden
   - startTime cannot be removed
+  - a valid label key must*a qualified name must
   - custom-resources {"ruled"*causes.spec.ruled
   - custom-resources {"word":"abc"}*causes.spec.word
 
@@ -137,6 +138,5 @@
   - requests "resourceVersion=x" | .body.message
   - requests *.body.message | "the body of the request was in an unknown format
   - requests *; /v1, Kind=PodTemplate
-  - a qualified name must*a valid label key must
   - causes.*Syntax error*Syntax error
   - causes.*valid regular expression*valid regular expression
