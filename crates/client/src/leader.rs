@@ -43,6 +43,8 @@ pub struct LeaderElector {
     leases: Api<Lease>,
     /// The Lease as last seen and when it was first seen so.
     observed: Option<(Lease, Instant)>,
+    /// When the last successful attempt began. Its response may arrive much later, as in a process that was paused.
+    renewed: Instant,
 }
 
 /// How leadership ended.
@@ -57,7 +59,7 @@ pub enum Ended {
 impl LeaderElector {
     pub fn new(client: Client, options: LeaderOptions) -> Self {
         let leases = Api::namespaced(client, &options.namespace);
-        Self { options, leases, observed: None }
+        Self { options, leases, observed: None, renewed: base::clock::monotonic() }
     }
 
     /// Waits until this process leads.
@@ -69,8 +71,8 @@ impl LeaderElector {
         tracing::info!(lease = self.options.name, identity = self.options.identity, "waiting for leadership");
         loop {
             match self.attempt(base::clock::monotonic() + self.options.renew_deadline).await {
-                Ok(true) => break,
-                Ok(false) => {}
+                Ok(true) if self.renewed.elapsed() < self.options.renew_deadline => break,
+                Ok(_) => {}
                 Err(error) => tracing::warn!(lease = self.options.name, error, "cannot read or write the lease; retrying"),
             }
             let jitter = 1.0 + 1.2 * rand::random::<f64>();
@@ -85,26 +87,23 @@ impl LeaderElector {
     }
 
     async fn renew_for_ever(&mut self, tasks: &Tasks) -> Ended {
-        let mut renewed = base::clock::monotonic();
         loop {
-            tokio::select! {
-                () = tasks.stopping() => {
+            let deadline = self.renewed + self.options.renew_deadline;
+            tokio::select! { () = tasks.stopping() => {
                     self.release().await;
                     return Ended::Released;
                 }
-                () = tokio::time::sleep(self.options.retry_period) => {}
+                () = tokio::time::sleep_until(deadline.min(base::clock::monotonic() + self.options.retry_period)) => {}
             }
-            let deadline = renewed + self.options.renew_deadline;
             if base::simulation::injected_bug("leader-ignores-expiry") && base::clock::monotonic() >= deadline {
-                continue;
+                tasks.stopping().await;
             }
             match self.attempt(deadline).await {
-                Ok(true) => renewed = base::clock::monotonic(),
                 Ok(false) if !self.observed_holder_is_self() => {
                     tracing::error!(lease = self.options.name, "another process took the leadership");
                     return Ended::Lost;
                 }
-                Ok(false) => {}
+                Ok(_) => {}
                 Err(error) => tracing::warn!(lease = self.options.name, error, "cannot renew the lease; retrying"),
             }
             if base::clock::monotonic() >= deadline {
@@ -116,8 +115,13 @@ impl LeaderElector {
 
     /// One try, which a silent server may take half the renew deadline of, as upstream's: the second half is for another connection.
     async fn attempt(&mut self, deadline: Instant) -> Result<bool, String> {
-        let patience = deadline.min(base::clock::monotonic() + self.options.renew_deadline / 2);
+        let started = base::clock::monotonic();
+        let patience = deadline.min(started + self.options.renew_deadline / 2);
         match tokio::time::timeout_at(patience, self.try_acquire_or_renew()).await {
+            Ok(Ok(true)) => {
+                self.renewed = started;
+                Ok(true)
+            }
             Ok(outcome) => outcome.map_err(|error| error.to_string()),
             Err(_) => Err("no response from the server in time".into()),
         }
@@ -274,6 +278,16 @@ mod tests {
         let start = base::clock::monotonic();
         assert_eq!(elector.hold(&Tasks::new()).await, Ended::Lost);
         assert_eq!((start.elapsed().as_secs(), script.requests().len()), (10, 2 + 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_after_acquiring_counts_toward_the_deadline() {
+        let script = Script::new([lease(""), lease("me")]);
+        let mut elector = elector(&script);
+        elector.acquire().await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let start = base::clock::monotonic();
+        assert_eq!((elector.hold(&Tasks::new()).await, start.elapsed().as_secs()), (Ended::Lost, 0));
     }
 
     #[tokio::test(start_paused = true)]

@@ -55,6 +55,11 @@ impl Entry {
         self.available().min(self.replicas())
     }
 
+    /// The status predates the last change of the set, so it may count pods that are gone and miss new ones.
+    pub fn has_stale_status(&self) -> bool {
+        self.set.metadata.generation > self.set.status.as_ref().and_then(|status| status.observed_generation)
+    }
+
     pub fn name(&self) -> &str {
         self.set.metadata.name.as_deref().unwrap_or_default()
     }

@@ -80,7 +80,8 @@ fn new_revision(model: &Model) -> Option<String> {
 /// Whether the Deployment's size changed since its sets were last scaled (`isScalingEvent`).
 fn is_resized(model: &Model) -> bool {
     let active = model.sets.iter().filter(|entry| entry.replicas() > 0);
-    active.filter_map(Entry::desired).any(|desired| desired != model.replicas())
+    // Recreate cannot spread a size over several sets: its rollout must go on, or nothing ever would.
+    (model.is_rolling() || active.clone().count() == 1) && active.filter_map(Entry::desired).any(|desired| desired != model.replicas())
 }
 
 fn roll(model: &mut Model, with_pods: &HashSet<String>, status: &DeploymentStatus) {
@@ -99,7 +100,7 @@ fn roll(model: &mut Model, with_pods: &HashSet<String>, status: &DeploymentStatu
             return;
         }
         let running = |index: usize| model.sets[index].set.metadata.uid.as_ref().is_some_and(|uid| with_pods.contains(uid));
-        if model.old().into_iter().any(running) {
+        if model.old().into_iter().any(|index| running(index) || model.sets[index].has_stale_status()) {
             return;
         }
         model.sync_new(true);
@@ -126,6 +127,12 @@ fn scale_new(model: &mut Model) -> bool {
 fn scale_old(model: &mut Model) -> bool {
     let old = model.active_old();
     let Some(new) = model.new.filter(|_| !old.is_empty()) else { return false };
+    // After an undo, a set can shrink and grow again before its status shows the pods that it lost.
+    if model.sets.iter().any(|entry| entry.has_stale_status() && entry.staying() > 0)
+        && !base::simulation::injected_bug("rollout-counts-leaving-pods")
+    {
+        return false;
+    }
     let min_available = model.replicas() - model.max_unavailable();
     let new_unavailable = model.sets[new].replicas() - model.sets[new].staying();
     let mut surplus = model.total() - min_available - new_unavailable;
@@ -159,9 +166,8 @@ fn resize(model: &mut Model) {
     };
     let wanted = model.replicas();
     if let Some(index) = only {
-        if model.sets[index].replicas() != wanted {
-            model.scale(index, wanted);
-        }
+        // Also if the size is right: an outdated annotation would block the rollout.
+        model.scale(index, wanted);
         return;
     }
     if model.new.is_some_and(|index| is_saturated(model, &model.sets[index])) {
@@ -232,9 +238,7 @@ fn clean_up(model: &mut Model) {
     for index in old.into_iter().take(surplus) {
         let entry = &mut model.sets[index];
         let status = entry.set.status.as_ref();
-        let busy = entry.replicas() != 0
-            || status.is_some_and(|status| status.replicas != 0)
-            || entry.set.metadata.generation > status.and_then(|status| status.observed_generation);
+        let busy = entry.replicas() != 0 || status.is_some_and(|status| status.replicas != 0) || entry.has_stale_status();
         entry.delete = !busy;
     }
 }

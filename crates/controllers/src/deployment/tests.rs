@@ -284,3 +284,40 @@ fn a_long_name_leaves_room_for_the_hash() {
     let name = world.sets[0].metadata.name.as_deref().unwrap();
     assert_eq!((name.len(), name.ends_with(&format!("l-{}", template::hash(&template("1"), None)))), (253, true));
 }
+
+#[test]
+fn scaling_in_the_middle_of_a_rollout_does_not_block_it() {
+    // Recreate with two active sets, and one active set that already has the new size.
+    for (strategy, sizes) in [("Recreate", [2, 2]), ("RollingUpdate", [3, 0])] {
+        let mut world = World::new(4, "1", "1");
+        world.step();
+        world.spec().template = template("2");
+        world.step();
+        world.sets.iter_mut().zip(sizes).for_each(|(set, size)| set.spec.as_mut().unwrap().replicas = Some(size));
+        world.spec().replicas = Some(3);
+        world.spec().strategy.as_mut().unwrap().type_ = Some(strategy.into());
+        (0..5).for_each(|_| _ = world.step());
+        assert!(world.sets[0].spec.as_ref().unwrap().replicas < Some(sizes[0]), "{strategy}");
+    }
+}
+
+#[test]
+fn a_stale_status_does_not_justify_scaling_down() {
+    let mut world = World::new(3, "1", "0");
+    world.step();
+    world.spec().template = template("2");
+    world.step();
+    for (observed, old_size) in [(1, 3), (2, 2)] {
+        for (set, replicas) in world.sets.iter_mut().zip([3, 1]) {
+            set.metadata.generation = Some(2);
+            set.status = Some(ReplicaSetStatus {
+                replicas,
+                available_replicas: Some(replicas),
+                observed_generation: Some(observed),
+                ..Default::default()
+            });
+        }
+        world.step();
+        assert_eq!(world.sets[0].spec.as_ref().unwrap().replicas, Some(old_size));
+    }
+}

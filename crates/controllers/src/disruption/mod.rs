@@ -1,5 +1,6 @@
 //! Keeps the status of PodDisruptionBudgets, from which evictions are allowed.
 
+mod evictions;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ pub struct DisruptionController {
     client: Client,
     recorder: Recorder,
     own: Expectations,
+    evictions: Arc<parking_lot::Mutex<evictions::Evictions>>,
 }
 
 impl DisruptionController {
@@ -52,6 +54,7 @@ impl DisruptionController {
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "controllermanager", ""),
             own: Expectations::default(),
+            evictions: Arc::default(),
         }
     }
 
@@ -122,6 +125,7 @@ impl DisruptionController {
             return Ok(Next::After(LOOK_AGAIN));
         }
         let (regarding, now) = (client::object_ref(&*budget), base::clock::now());
+        let removed = self.evictions.lock().completed(&budget);
         let pods = self.selected(key, &budget);
         if pods.is_empty() {
             self.recorder.event(&regarding, EventType::Normal, "NoPods", "", "No matching pods found");
@@ -151,7 +155,7 @@ impl DisruptionController {
             }
         }
         let count = pods.len();
-        let plan = plan::plan(&Snapshot { budget: budget.clone(), pods, scale }, now);
+        let plan = plan::plan(&Snapshot { budget: budget.clone(), pods, scale, removed }, now);
         for pod in &plan.overdue {
             let note = format!("Pod was expected by PDB {key} to be deleted but it wasn't");
             self.recorder.event(&client::object_ref(&**pod), EventType::Warning, "NotDeleted", "", note);
@@ -210,10 +214,16 @@ impl Controller for DisruptionController {
     }
 
     fn watch(&self, queue: &WorkQueue<Key>) {
-        let budgets = queue.clone();
+        let (budgets, evictions) = (queue.clone(), self.evictions.clone());
+        self.budgets.on_change(move |delta| evictions.lock().budget_changed(delta));
         self.budgets.on_change(move |delta| budgets.add(Key::Budget(client::key_of(&**delta.object()))));
-        let (queue, known) = (queue.clone(), self.budgets.clone());
+        let (queue, known, evictions) = (queue.clone(), self.budgets.clone(), self.evictions.clone());
         self.pods.on_change(move |delta| {
+            if let client::Delta::Deleted(pod) = delta
+                && pods::condition(pod, pods::DISRUPTION_TARGET).is_some()
+            {
+                evictions.lock().pod_removed(client::key_of(&**pod), client::meta::revision_of(&pod.metadata));
+            }
             for pod in [delta.old(), delta.current()].into_iter().flatten() {
                 let budgets = known.list_in(pod.metadata.namespace.as_deref().unwrap_or_default());
                 budgets.iter().filter(|budget| selects(budget, pod)).for_each(|budget| queue.add(Key::Budget(client::key_of(&**budget))));

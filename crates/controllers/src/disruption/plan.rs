@@ -1,6 +1,6 @@
 //! How many pods of a PodDisruptionBudget may be evicted now (pkg/controller/disruption/disruption.go). Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub struct Snapshot {
     pub pods: Vec<Arc<KnownPod>>,
     /// How many pods their controllers want together; only read if `needs_scale`.
     pub scale: i32,
+    /// The names in `disruptedPods` whose evicted pod is known to be gone.
+    pub removed: HashSet<String>,
 }
 
 pub struct Plan {
@@ -56,7 +58,7 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
     for pod in snapshot.pods.iter().filter(|pod| !pods::is_terminating(pod)) {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let evicted = old.disrupted_pods.as_ref().and_then(|all| all.get(name));
-        if let Some(since) = evicted.filter(|since| !is_successor(pod, since)) {
+        if let Some(since) = evicted.filter(|since| !(snapshot.removed.contains(name) && is_successor(pod, since))) {
             let left = DELETION_TIMEOUT_SECONDS - pods::seconds_between(since.0, now);
             if left > 0 {
                 look_again = Some(look_again.map_or(left, |other| other.min(left)));

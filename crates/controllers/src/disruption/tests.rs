@@ -21,6 +21,7 @@ fn snapshot(spec: Value, pods: &str, scale: i32, status: Value) -> Snapshot {
         budget: Arc::new(serde_json::from_value(budget).expect("a budget")),
         pods: pods.chars().enumerate().map(pod).collect(),
         scale,
+        removed: (0..pods.len()).map(|index| index.to_string()).collect(),
     }
 }
 
@@ -106,4 +107,18 @@ fn marks_on_pods_end() {
     check("True", "TerminationByKubelet", "Running", "2026-01-01T11:50:00Z", None);
     check("True", "EvictionByEvictionAPI", "Failed", "2026-01-01T11:50:00Z", None);
     check("False", "", "Running", "2026-01-01T11:50:00Z", None);
+}
+
+#[test]
+fn a_pod_evicted_in_the_second_of_its_creation_stays_charged() {
+    let mut snapshot = snapshot(json!({"minAvailable": 1}), "rr", 0, json!({"disruptedPods": {"0": NOW}}));
+    Arc::make_mut(&mut snapshot.pods[0]).metadata.creation_timestamp = Some(Time(NOW.parse().expect("a time")));
+    Arc::make_mut(&mut snapshot.budget).metadata.resource_version = Some("10".into());
+    let mut evictions = evictions::Evictions::default();
+    evictions.budget_changed(&client::Delta::Added(snapshot.budget.clone()));
+    for (removed_at, allowed) in [(9, 0), (11, 1)] {
+        evictions.pod_removed(ObjectKey::new("ns", "0"), removed_at);
+        snapshot.removed = evictions.completed(&snapshot.budget);
+        assert_eq!(run(&snapshot).1[3], allowed);
+    }
 }

@@ -241,9 +241,11 @@ impl JobController {
         let mut failure = None;
         for (pod, result) in release.iter().zip(results) {
             match result {
-                Ok(changed) => {
+                // The cache still shows it with its finalizer. It stays uncounted until its deletion is seen, or it would be counted again.
+                Ok(None) => {}
+                Ok(Some(changed)) => {
                     // Until the cache has seen it, the pod would be counted again.
-                    changed.iter().for_each(|pod| self.written.changed(key, pod));
+                    self.written.changed(key, &changed);
                     tracked.remove(pod.metadata.uid.as_deref().unwrap_or_default());
                 }
                 Err(error) => failure = Some(error),

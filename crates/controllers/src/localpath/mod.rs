@@ -77,6 +77,10 @@ impl LocalPath {
     async fn remove(&self, volume: &PersistentVolume, removal: Removal) -> Result<()> {
         let api = Api::<PersistentVolume>::all(self.client.clone());
         let name = client::key_of(volume).name;
+        // Removing data cannot be undone, and the cache may predate a restore or a change of the reclaim policy.
+        if api.get_opt(&name).await?.is_none_or(|latest| latest.metadata.resource_version != volume.metadata.resource_version) {
+            return Ok(());
+        }
         if let Removal::WithData(folder) = removal {
             tracing::info!(volume = name, folder = %folder.display(), "removing a directory whose claim is gone");
             blocking(move || match std::fs::remove_dir_all(folder) {

@@ -101,11 +101,11 @@ impl NamespaceController {
     }
 
     /// Takes this controller's finalizer from the specification, which ends the namespace.
-    async fn finalize(&self, name: &str) -> Result<()> {
+    async fn finalize(&self, name: &str, uid: Option<&str>) -> Result<()> {
         let api = Api::<Namespace>::all(self.client.clone());
         let mut namespace = api.get(name).await?;
         let finalizers = namespace.spec.get_or_insert_default().finalizers.get_or_insert_default();
-        if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
+        if namespace.metadata.uid.as_deref() != uid || !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
             return Ok(());
         }
         finalizers.retain(|finalizer| finalizer != FINALIZER);
@@ -145,7 +145,12 @@ impl Controller for NamespaceController {
             return Ok(Next::Done);
         }
         let work = async {
-            let namespace = self.write_status(Namespace::clone(&namespace), None).await?;
+            // The cache may still show a namespace that has been removed and created again.
+            let (uid, latest) = (namespace.metadata.uid.as_deref(), Api::<Namespace>::all(self.client.clone()).get(key).await?);
+            if latest.metadata.uid.as_deref() != uid {
+                return Ok(Next::Done);
+            }
+            let namespace = self.write_status(latest, None).await?;
             let round = self.round(key).await?;
             // One that other finalizers hold must not go on telling of what is gone.
             if !round.is_empty() || is_held_by_others(&namespace) {
@@ -153,7 +158,7 @@ impl Controller for NamespaceController {
                 self.write_status(namespace, conditions).await?;
             }
             if round.is_empty() {
-                self.finalize(key).await?;
+                self.finalize(key, uid).await?;
                 return Ok(Next::Done);
             }
             if let Some(cause) = round.discovery_failure().or_else(|| round.delete_errors.first().cloned()) {

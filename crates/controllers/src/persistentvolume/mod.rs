@@ -20,6 +20,9 @@ pub use expand::Expander;
 use plan::{Plan, Snapshot, Write};
 pub use protection::{ClaimProtection, ClassProtection, GroupProtection, VolumeProtection};
 
+/// Index of volumes by the UID of their claim.
+const BY_CLAIM: &str = "claim";
+
 /// A key with a namespace is a claim, one without is a volume.
 pub struct PersistentVolumeBinder {
     claims: Informer<PersistentVolumeClaim>,
@@ -100,8 +103,13 @@ impl Controller for PersistentVolumeBinder {
         let unbound = |claims: &Informer<PersistentVolumeClaim>, queue: &WorkQueue<ObjectKey>| {
             claims.list().iter().filter(|claim| volumes::phase(claim) != "Bound").for_each(|claim| queue.add(client::key_of(&**claim)));
         };
-        let on = queue.clone();
+        let (on, volumes) = (queue.clone(), self.volumes.clone());
+        volumes.index(BY_CLAIM, |volume| volume_spec(volume).claim_ref.iter().filter_map(|claim| claim.uid.clone()).collect());
         self.claims.on_change(move |delta| {
+            // A volume refers to its claim first. The claim may then be deleted, or bound to another volume.
+            for volume in volumes.by_index(BY_CLAIM, delta.object().metadata.uid.as_deref().unwrap_or_default()) {
+                on.add(client::key_of(&*volume));
+            }
             on.add(client::key_of(&**delta.object()));
             if let Some(name) = volume_name(delta.object()) {
                 on.add(ObjectKey::cluster(name));
