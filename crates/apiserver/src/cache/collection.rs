@@ -269,7 +269,7 @@ impl Collection {
         (revision >= state.floor && state.broken.is_empty()).then_some(())?;
         let (start, mut undone) = (start.max(prefix), BTreeMap::new());
         let later = state.log.iter().rev().take_while(|event| event.revision() > revision);
-        for before in later.filter_map(|event| event.before.as_ref()) {
+        for before in later.clone().filter_map(|event| event.before.as_ref()) {
             if before.revision <= revision && *before.key >= *start && before.key.starts_with(prefix) {
                 undone.insert(&before.key, before);
             }
@@ -279,7 +279,11 @@ impl Collection {
         let mut all =
             std::iter::from_fn(|| undone.next_if(|old| current.peek().is_none_or(|next| old.key < next.key)).or_else(|| current.next()));
         let page = all.by_ref().filter(|entry| keep(entry)).take(limit).cloned().collect();
-        Some((page, all.skip_while(|entry| !keep(entry)).count()))
+        let Some(next) = all.find(|entry| keep(entry)) else { return Some((page, 0)) };
+        // Counted without reading the remaining entries, which every page of a long list would do again.
+        let later = later.filter(|event| event.entry.key >= next.key && event.entry.key.starts_with(prefix));
+        let [added, deleted] = [EventKind::Added, EventKind::Deleted].map(|kind| later.clone().filter(|event| event.kind == kind).count());
+        Some((page, state.range(prefix, &next.key).count() + deleted - added))
     }
 
     /// How many entries `list` would find without a filter.

@@ -223,9 +223,14 @@ impl Entry {
 
     /// `{"resourceVersion":"5",...}`.
     pub fn write_metadata(&self, out: &mut Vec<u8>) {
-        let length = || Some(Cursor::of(&self.value()[self.metadata as usize..])?.jump()?.len() as u32);
-        let end = self.metadata_end.get_or_init(|| length().map_or(self.size() as u32, |length| self.metadata + length));
-        self.write_with_version(*end as usize, out);
+        if let Some(end) = self.metadata_end.get() {
+            return self.write_with_version(*end as usize, out);
+        }
+        let start = out.len();
+        self.write_with_version(self.size(), out);
+        let end = Cursor::of(&out[start..]).and_then(|mut from| from.jump()).map_or(out.len(), |metadata| start + metadata.len());
+        self.metadata_end.get_or_init(|| (self.size() - (out.len() - end)) as u32);
+        out.truncate(end);
     }
 
     /// From the start of the metadata up to `end`.
