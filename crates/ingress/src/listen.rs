@@ -234,12 +234,9 @@ async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, 
 
 async fn serve(stream: wire::Stream, downstream: Downstream, state: Arc<State>) -> Result<(), String> {
     let shared = Arc::new((state, downstream));
-    let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
-        let is_head = request.method() == http::Method::HEAD;
+    let service = service_fn(|request| {
         let (shared, active) = (shared.clone(), shared.1.connection.activate());
-        async move {
-            Ok::<_, Infallible>(forward(&shared.0, &shared.1, request).await.map(|body| TrackedBody::new(body, active).omit_if(is_head)))
-        }
+        async move { Ok::<_, Infallible>(forward(&shared.0, &shared.1, request).await.map(|body| TrackedBody::new(body, active))) }
     });
     let mut builder = Builder::new(shared.1.spawner.clone());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
