@@ -78,12 +78,9 @@ impl DeviceTaintEviction {
 
     /// The pods that use the claim and have not ended.
     fn users(&self, claim: &ResourceClaim) -> Vec<Arc<KnownPod>> {
-        let users = claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten());
-        let find = |name: &str, uid: &str| {
-            let pod = self.pods.get(claim.metadata.namespace.as_deref(), name)?;
-            Some(pod).filter(|pod| pod.metadata.uid.as_deref() == Some(uid) && pods::is_active(pod))
-        };
-        users.filter_map(|user| find(&user.name, &user.uid)).collect()
+        let mut users = self.pods.list_in(claim.metadata.namespace.as_deref().unwrap_or_default());
+        users.retain(|pod| pods::is_active(pod) && plan::is_consumer(claim, pod));
+        users
     }
 
     async fn evict(&self, key: &ObjectKey) -> Result<Next> {
@@ -198,5 +195,20 @@ mod tests {
         let scripted = Scripted::new();
         DeviceTaintEviction::new(&scripted.context, false).delete(&scripted.pod()).await.expect("no error");
         scripted.was_disrupted("DeletionByDeviceTaintManager", "Device Taint manager: deleting due to NoExecute taint");
+    }
+
+    #[test]
+    fn a_reservation_for_a_group_covers_its_pods_that_use_the_claim() {
+        let reserved = json!([{"resource": "podgroups", "name": "g", "uid": "g"}, {"resource": "pods", "name": "p", "uid": "direct"}]);
+        let claim = json!({"metadata": {"name": "c"}, "spec": {}, "status": {"reservedFor": reserved}});
+        let claim: ResourceClaim = serde_json::from_value(claim).unwrap();
+        for (uid, group, name, expected) in
+            [("u", "g", "c", true), ("u", "g", "x", false), ("u", "x", "c", false), ("direct", "x", "c", true)]
+        {
+            let spec = json!({"containers": [], "nodeName": "n", "schedulingGroup": {"podGroupName": group},
+                "resourceClaims": [{"name": "gpu", "resourceClaimName": name}]});
+            let pod: KnownPod = serde_json::from_value(json!({"metadata": {"uid": uid}, "spec": spec})).unwrap();
+            assert_eq!(plan::is_consumer(&claim, &pod), expected, "{uid} {group} {name}");
+        }
     }
 }

@@ -25,6 +25,16 @@ pub fn concerns(rule: &DeviceTaintRule, claim: &ResourceClaim) -> bool {
     results(claim).iter().any(|result| is_selected(rule, (&result.driver, &result.pool, &result.device)))
 }
 
+/// Whether the claim is reserved for the pod, directly or through its PodGroup.
+pub fn is_consumer(claim: &ResourceClaim, pod: &KnownPod) -> bool {
+    let group = pod.spec.as_ref().and_then(|spec| spec.scheduling_group.as_ref()?.pod_group_name.as_ref());
+    let uses_claim = || crate::resourceclaim::claim_names(pod).any(|name| Some(name) == claim.metadata.name.as_deref());
+    claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten()).any(|user| match user.resource.as_str() {
+        "podgroups" => Some(&user.name) == group && pod.node_name().is_some() && uses_claim(),
+        _ => Some(&user.uid) == pod.metadata.uid.as_ref(),
+    })
+}
+
 /// How many devices the rule taints.
 pub fn selected(rule: &DeviceTaintRule, slices: &[Arc<ResourceSlice>]) -> usize {
     let devices = slices.iter().flat_map(|slice| slice.spec.devices.iter().flatten().map(move |device| (slice, device)));

@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
+pub(crate) use plan::used as claim_names;
 use plan::{Free, claims_of, made_for};
 
 const SERVICE_ACCOUNT: &str = "resource-claim-controller";

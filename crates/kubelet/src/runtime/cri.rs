@@ -1,12 +1,14 @@
 //! The connection to the container runtime over CRI (runtime.v1). Owns timeouts and error texts; must not decide anything.
 
 use std::fmt;
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use container_api::cri as pb;
 use pb::runtime_service_client::RuntimeServiceClient;
+use rustix::fs::{Mode, OFlags};
 use tokio::net::UnixStream;
 use tonic::transport::Channel;
 
@@ -99,7 +101,20 @@ fn socket_path(endpoint: &str) -> Result<PathBuf, CriError> {
 pub fn channel(socket: PathBuf) -> Channel {
     // Ends a pull, which has no limit, over a socket whose other end hangs. Go's gRPC servers refuse pings that come more often than every five minutes.
     let endpoint = wire::unnamed().http2_keep_alive_interval(PING).keep_alive_timeout(PING_TIMEOUT);
-    wire::grpc_lazily(&endpoint, wire::unix(socket))
+    wire::grpc_lazily(&endpoint, Box::new(move || Box::pin(dial(socket.clone()))))
+}
+
+/// A socket address holds 107 bytes. Plugins choose names that fit below /var/lib/kubelet, but our root directory can be longer.
+async fn dial(socket: PathBuf) -> std::io::Result<wire::Stream> {
+    let stream = match UnixStream::connect(&socket).await {
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => {
+            let handle = rustix::fs::open(&socket, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+            let alias = format!("/proc/self/fd/{}", handle.as_raw_fd());
+            UnixStream::connect(alias).await?
+        }
+        connected => connected?,
+    };
+    Ok(Box::new(stream))
 }
 
 impl Cri {
@@ -406,5 +421,14 @@ mod tests {
         let error = Cri::connect("unix:///nonexistent/containerd.sock", "", Duration::from_secs(1)).await.err().expect("no such socket");
         assert!(error.to_string().contains("/nonexistent/containerd.sock"), "{error}");
         assert!(error.to_string().contains("--container-runtime-endpoint"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_path_longer_than_a_socket_address_is_dialled() {
+        let directory = tempfile::tempdir().unwrap();
+        let (short, long) = (directory.path().join("s"), directory.path().join("s".repeat(120)));
+        let _listener = std::os::unix::net::UnixListener::bind(&short).unwrap();
+        std::fs::rename(short, &long).unwrap();
+        assert!(dial(long).await.is_ok());
     }
 }
