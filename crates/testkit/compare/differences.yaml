@@ -50,6 +50,8 @@
   - custom-resources {"word":"abc"}*causes.spec.word
 
 # Deliberate differences
+- reason: we also warn about a flocker PersistentVolume
+  patterns: [PersistentVolume spec.flocker*.warnings]
 - reason: we serve metrics.k8s.io ourselves
   patterns: [discovery /apis*metrics.k8s.io]
 - reason: we keep and validate fields that upstream drops because their feature gate is off
@@ -123,6 +125,7 @@
   - FlowSchema *.managedFields.api-priority-and-fairness
   - FlowSchema *.managedFields.kube-apiserverUpdatestatus
   - Service *.f:spec.f:clusterIPs
+  - ServiceAccount secrets.0* | .body.metadata.managedFields
   - ConfigMap metadata.resourceVersion* | .body.metadata.resourceVersion
 - reason: a local APIService that a user creates has no Available condition
   patterns: [APIService *Local APIServices are always available, APIService table | .body.rows.0.cells.2]
@@ -140,3 +143,45 @@
   - requests *; /v1, Kind=PodTemplate
   - causes.*Syntax error*Syntax error
   - causes.*valid regular expression*valid regular expression
+- reason: both reject the object with 422, but a cause is worded differently, names another field, or is listed by only one
+  patterns:
+  - 'sweep *: "" | .body.details.causes.'
+  - 'sweep * metadata: {} | .body.details.causes.metadata.name'
+  - APIService *causes.spec.version |
+  - CertificateSigningRequest *causes.spec.request
+  - CustomResourceDefinition *causes.spec.version |
+  - CustomResourceDefinition *causes.spec.versions |
+  - CustomResourceDefinition *causes.status.storedVersions
+  - CustomResourceDefinition *causes.*expected [ or .
+  - CustomResourceDefinition *causes.*.default |
+  - CustomResourceDefinition update *causes.metadata.name
+  - DaemonSet *causes.spec.selector |
+  - 'sweep apps/v1/* spec.selector: {} | .body.details.causes.'
+  - 'rules * spec.selector: {} | .body.details.causes.'
+  - Endpoints *causes.*must be a valid IP address;
+  - Event reportingController*causes.reporting
+  - HorizontalPodAutoscaler *causes.*scaling to zero
+  - IPAddress *causes.spec.parentRef
+  - Job update | .body.details.causes.spec.template.metadata.labels
+  - Namespace *causes.spec.finalizers
+  - NetworkPolicy *causes.*.endPort
+  - PersistentVolume *causes.spec.capacity[
+  - PersistentVolume *causes.spec.iscsi.
+  - PersistentVolumeClaim *causes.spec.dataSource* | absent
+  - PersistentVolumeClaim *causes.*must match dataSourceRef
+  - Pod *causes.spec.dnsConfig.searches
+  - Pod *causes.spec.resources.claims[0]
+  - Pod *causes.spec.resources.requests[ephemeral-storage]
+  - Pod *causes.spec.topologySpreadConstraints[0].matchLabelKeys[0]
+  - sweep v1/Pod *causes.spec.ephemeralContainers[0]
+  - PriorityClass *causes.preemptionPolicy
+  - ReplicationController *causes.spec.template
+  - ResourceClaim status *causes.*must be an allocated device
+  - Service *causes.*is not in the valid range
+  - WebhookConfiguration *causes.*service.path
+  - custom-resources {"count":1.5} | .body.details.causes.
+  - custom-resources {"count":"a"} | .body.details.causes.
+  - custom-resources {"ratio":2000000.5} | .body.details.causes.
+  - custom-resources {"word":"A"} | .body.details.causes.
+  - custom-resources {"choice":1} | .body.details.causes.
+  - custom-resources {"set":["a","a","a"]} | .body.details.causes.
