@@ -94,9 +94,9 @@ impl<'a> Simulator<'a> {
 
     pub fn find_bugs(&self) -> Result<()> {
         let mut missed = Vec::new();
-        for bug in &bugs::ALL {
+        for bug in bugs::ALL.iter().filter(|bug| self.options.bug.as_ref().is_none_or(|name| name == bug.name)) {
             match self.find(bug)? {
-                Some((seed, violation)) => println!("{}: seed {seed} violates {violation}", bug.name),
+                Some((seed, runs, violation)) => println!("{}: run {runs}, seed {seed} violates {violation}", bug.name),
                 None => missed.push(bug.name),
             }
         }
@@ -105,13 +105,15 @@ impl<'a> Simulator<'a> {
     }
 
     /// A seed counts if it violates the expected invariant with the bug, and none without.
-    fn find(&self, bug: &bugs::Bug) -> Result<Option<(u64, Violation)>> {
-        for seed in (self.options.first..self.options.first.saturating_add(BUG_SEEDS)).filter(|seed| bug.can_show_in(*seed)) {
+    fn find(&self, bug: &bugs::Bug) -> Result<Option<(u64, u32, Violation)>> {
+        for (seed, runs) in
+            (self.options.first..self.options.first.saturating_add(BUG_SEEDS)).filter(|seed| bug.can_show_in(*seed)).zip(1..)
+        {
             if let Some(violation) = self.start(seed, Some(bug.name))?.finish()?.violation
                 && violation.invariant == bug.violates
                 && self.start(seed, None)?.finish()?.violation.is_none()
             {
-                return Ok(Some((seed, violation)));
+                return Ok(Some((seed, runs, violation)));
             }
         }
         Ok(None)

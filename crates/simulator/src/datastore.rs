@@ -73,7 +73,7 @@ impl Kv for Connection {
             self.server.host.latency().await;
         }
         if !self.server.is_alive() {
-            return Err(KvError::Stopped);
+            return Err(KvError::Timeout);
         }
         // Without a yield between the commit and its observation, the invariants see writes in commit order.
         let response = tokio::task::unconstrained(self.engine.txn(txn.clone())).await?;

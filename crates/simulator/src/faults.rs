@@ -11,7 +11,7 @@ use crate::datastore::Backup;
 use crate::network::Stall;
 use crate::process::{Host, Role};
 use crate::scenario::{Random, Scenario};
-use crate::workload::User;
+use crate::workload::{User, Workload};
 use crate::world::{note, now, world};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +104,8 @@ impl Faults {
         note(format!("the backup is restored {} a revision bump", if bumps_revision { "with" } else { "without" }));
         unconstrained(backup.restore(bumps_revision)).await.expect("the datastore is in memory");
         sleep(Duration::from_secs(30)).await;
+        // New work shows whether the nodes still watch.
+        self.administrator.create(Workload::LargePods).await;
     }
 
     async fn heal(&mut self) {

@@ -46,7 +46,7 @@ struct Options {
     #[arg(long, value_parser = bugs::ALL.map(|bug| bug.name))]
     bug: Option<String>,
     /// Check that each injected bug is found within 200 seeds
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "bug"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds"])]
     find_bugs: bool,
 }
 

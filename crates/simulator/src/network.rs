@@ -49,7 +49,13 @@ pub struct Stall {
 impl Host {
     pub async fn latency(&self) {
         let is_slow = now() < self.state.lock().network.slow_until;
-        let limit = if is_slow && rand::random_ratio(1, 3) { 1500 } else { 3 };
+        let limit = if is_slow && rand::random_ratio(1, 3) {
+            1500
+        } else if rand::random_ratio(1, 8) && world().is_warm {
+            100
+        } else {
+            3
+        };
         sleep_until(now() + Duration::from_millis(rand::random_range(0..=limit))).await;
     }
 
@@ -90,7 +96,8 @@ async fn send(actor: Actor, request: Request<RequestBody>) -> Result<Response<Bo
     let result = exchange(actor.clone(), request).await;
     let (outcome, is_unknown) = match &result {
         Ok(response) if response.status().is_success() => return result,
-        Ok(response) => (response.status().to_string(), response.status().is_server_error()),
+        // A datastore error is a timeout; 500 is the refusal of a webhook.
+        Ok(response) => (response.status().to_string(), response.status().as_u16() > 500),
         Err(error) => (error.to_string(), true),
     };
     if is_unknown {
@@ -112,6 +119,10 @@ async fn exchange(actor: Actor, request: Request<RequestBody>) -> Result<Respons
     let (host, uri) = (actor.process.host, request.uri().clone());
     let loss = if request.method() == Method::GET { 3 } else { 25 };
     host.latency().await;
+    if world().slow_methods.contains(&request.method().as_str()) && uri.path().contains("/pods") {
+        let delay = if request.method() == Method::DELETE { 400..800 } else { 50..300 };
+        tokio::time::sleep(Duration::from_millis(rand::random_range(delay))).await;
+    }
     let (server, service) = choose_server().filter(|_| actor.process.is_alive() && !host.loses(3)).ok_or("connection refused")?;
     let (sender, receiver) = tokio::sync::oneshot::channel();
     server.spawn(ACTOR.scope(actor, async move { drop(sender.send(service.oneshot(request).await)) }));

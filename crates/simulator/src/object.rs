@@ -50,6 +50,7 @@ pub struct Times {
     pub created: Duration,
     pub scheduled: Option<Duration>,
     pub deleted: Option<Duration>,
+    pub deleted_in_foreground: Option<Duration>,
 }
 
 pub fn text(value: &Value) -> &str {
@@ -124,6 +125,12 @@ impl Object {
         items(&self.spec["volumes"]).iter().find_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
     }
 
+    /// The node that a DaemonSet's pod is meant for.
+    pub fn required_node(&self) -> Option<&str> {
+        let required = &self.spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+        required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0].as_str()
+    }
+
     /// The node of a local volume.
     pub fn volume_node(&self) -> &str {
         text(&self.spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"][0])
@@ -149,6 +156,7 @@ impl Objects {
         new.times = objects.get(key).map_or(Times { created: now(), ..Times::default() }, |old| old.times);
         new.times.scheduled = new.times.scheduled.or((!new.node().is_empty()).then(now));
         new.times.deleted = new.times.deleted.or(new.meta.deletion_timestamp.is_some().then(now));
+        new.times.deleted_in_foreground = new.times.deleted_in_foreground.or(new.has_finalizer("foregroundDeletion").then(now));
         let new = Arc::new(new);
         (objects.insert(key.into(), new.clone()), Some(new))
     }

@@ -12,11 +12,11 @@ use crate::faults::Faults;
 use crate::history::History;
 use crate::invariants::{Invariant, Verdict, Violation, convergence};
 use crate::scenario::{Random, Scenario};
-use crate::workload::User;
+use crate::workload::{User, Workload};
 use crate::world::{now, world};
 
-/// Longer than the scheduler's volume binding timeout (10 minutes) and the five-minute resyncs.
-const CONVERGENCE_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// Longer than a work queue's maximum retry delay of 1,000 seconds.
+const CONVERGENCE_LIMIT: Duration = Duration::from_secs(20 * 60);
 const NO_REQUESTS_FOR: Duration = Duration::from_secs(35);
 
 #[derive(Default, Deserialize, Serialize)]
@@ -59,6 +59,7 @@ pub async fn run(seed: u64, steps: u32, shows_all: bool) -> Report {
     let scenario = Scenario::new(&mut random);
     cluster::keep_control_planes(scenario.control_planes);
     world().stores_events = scenario.stores_events;
+    world().slow_methods = scenario.slow_methods;
     let mut faults = Faults::new(&scenario, User::new(random.split()));
     let violation = simulate(&scenario, steps, &mut faults, random).await.err();
     let record = &world().history;
@@ -83,10 +84,13 @@ async fn simulate(scenario: &Scenario, steps: u32, faults: &mut Faults, mut rand
     for workload in &scenario.workloads {
         user.create(*workload).await;
     }
-    sleep(random.millis([20, 10_000, 10_000])).await;
-    for _ in 0..steps {
+    sleep(Duration::from_secs(random.pick([0, 4, 4, 4, 10]))).await;
+    if scenario.workloads.contains(&Workload::Deployments) {
+        user.begin_rollout().await;
+    }
+    for step in 0..steps {
         safety()?;
-        if random.percent(30) {
+        if step == 0 || random.percent(30) {
             faults.inject(random.split()).await;
         }
         let workload = random.choose(&scenario.workloads).expect("a scenario has a workload");

@@ -59,6 +59,8 @@ pub struct Scenario {
     pub stores_events: bool,
     /// How long the converged cluster must store nothing.
     pub quiet: Duration,
+    /// Requests for pods with these methods take longer, as with a slow webhook.
+    pub slow_methods: &'static [&'static str],
 }
 
 impl Scenario {
@@ -69,6 +71,7 @@ impl Scenario {
             faults: random.subset(&Fault::ALL, 1..=4),
             stores_events: random.percent(5),
             quiet: Duration::from_secs(if random.percent(3) { 360 } else { 35 }),
+            slow_methods: if random.percent(50) { &["POST", "DELETE"] } else { random.pick([&[][..], &[], &["DELETE"], &["PATCH"]]) },
         }
     }
 }

@@ -27,6 +27,7 @@ pub struct World {
     pub violation: Option<Violation>,
     pub is_warm: bool,
     pub stores_events: bool,
+    pub slow_methods: &'static [&'static str],
     pub last_write: Duration,
     /// The time and text of the last mutating request, even if it changed nothing.
     pub last_mutation: (Duration, String),

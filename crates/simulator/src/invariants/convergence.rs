@@ -82,8 +82,7 @@ fn is_free(volume: &Object, class: &str) -> bool {
 
 /// Whether the pod's node affinity and claim allow the node.
 fn can_run_on(pod: &Object, node: &Object, objects: &Objects) -> bool {
-    let required = &pod.spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
-    if let Some(target) = required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0].as_str() {
+    if let Some(target) = pod.required_node() {
         return target == node.meta.name;
     }
     let Some(claim) = objects.claim_of(pod).filter(|claim| !claim.is_terminating()) else { return pod.claim_name().is_none() };

@@ -10,7 +10,7 @@ pub fn check(write: &Write, objects: &Objects) -> Verdict {
     if write.is_deletion() && write.is_by("generic-garbage-collector") && object.kind != "IPAddress" {
         require!(!object.meta.owner_references.is_empty(), GarbageCollection, [object], "{object} is collected, but had no owner");
         for owner in object.meta.owner_references.iter().filter_map(|owner| objects.by_uid(&owner.kind, &owner.uid)) {
-            let is_live = !owner.is_terminating() || owner.has_finalizer("orphan");
+            let is_live = owner.times.deleted_in_foreground.is_none();
             require!(!is_live, GarbageCollection, [object, owner], "{object} is collected, but {owner} exists");
         }
     }

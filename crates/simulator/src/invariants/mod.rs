@@ -85,7 +85,10 @@ impl Checker {
         self.check_leader(write)?;
         self.identities.check(write, objects)?;
         self.rollouts.check(write, objects)?;
-        self.budgets.check(write, objects)?;
+        // An eviction is refunded after two minutes, which the API server and the controller each measure on their own clock.
+        if !self.rollouts.has_clock_skew {
+            self.budgets.check(write, objects)?;
+        }
         self.jobs.check(write, objects)?;
         if !self.has_unknown_bindings {
             self.promises.check(write, objects)?;

@@ -3,8 +3,9 @@
 //! The bounds limit only what a rollout does. They are enforced from the time a workload is fully available until it is scaled or something else
 //! takes one of its pods, and again once its controller reports it complete.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Verdict, require};
 use crate::history::Write;
@@ -12,8 +13,8 @@ use crate::object::{Object, Objects, items, number};
 
 #[derive(Clone, Default)]
 pub struct Rollouts {
-    /// The UIDs of the workloads whose bounds apply.
-    enforced: BTreeSet<String>,
+    /// The UIDs of the workloads whose bounds apply, and since when.
+    enforced: BTreeMap<String, Duration>,
     /// `minReadySeconds` compares the clocks of two hosts.
     pub has_clock_skew: bool,
 }
@@ -57,7 +58,7 @@ impl Rollouts {
     pub fn check(&mut self, write: &Write, objects: &Objects) -> Verdict {
         let object = &write.object;
         if object.kind == "Node" {
-            self.enforced.retain(|uid| objects.by_uid("DaemonSet", uid).is_none());
+            self.enforced.retain(|uid, _| objects.by_uid("DaemonSet", uid).is_none());
         }
         let Some(workload) = workload_of(object, objects) else { return Ok(()) };
         let is_rollout = ["deployment", "replicaset", "statefulset", "daemon-set"].iter().any(|name| write.actor.name.starts_with(name));
@@ -66,18 +67,25 @@ impl Rollouts {
         let is_adopted = write.old.is_some() && write.begins(|object| !object.meta.owner_references.is_empty());
         let is_skewed = self.has_clock_skew && number(&workload.spec["minReadySeconds"]) > 0;
         let lacks_nodes = workload.kind == "DaemonSet" && objects.of("Node").any(|node| !items(&node.spec["taints"]).is_empty());
-        if is_disturbed || is_adopted || is_skewed || lacks_nodes || workload.is_terminating() {
+        if is_disturbed || is_adopted || is_skewed || lacks_nodes || redirects_parallel_update(write, objects) || workload.is_terminating()
+        {
             self.enforced.remove(&workload.meta.uid);
-        } else if self.enforced.contains(&workload.meta.uid) {
-            check_bounds(workload, objects)?;
+        } else if let Some(since) = self.enforced.get(&workload.meta.uid) {
+            check_bounds(workload, *since, write, objects)?;
         } else if is_rollout && Arc::ptr_eq(workload, object) && is_complete(workload, objects) {
-            self.enforced.insert(workload.meta.uid.clone());
+            self.enforced.insert(workload.meta.uid.clone(), crate::world::now());
         }
         Ok(())
     }
 }
 
-fn check_bounds(workload: &Object, objects: &Objects) -> Verdict {
+/// A Parallel StatefulSet starts again at its highest ordinal, without waiting for the pod that it was replacing. So does upstream's.
+fn redirects_parallel_update(write: &Write, objects: &Objects) -> bool {
+    write.is_by("admin")
+        && write.old.as_ref().is_some_and(|old| old.spec["podManagementPolicy"] == "Parallel" && !is_complete(old, objects))
+}
+
+fn check_bounds(workload: &Object, since: Duration, write: &Write, objects: &Objects) -> Verdict {
     let (desired, pods) = (desired(workload, objects), objects.descendants("Pod", workload));
     let strategy = workload.spec.get("strategy").unwrap_or(&workload.spec["updateStrategy"]);
     if strategy["type"] == "Recreate" {
@@ -92,9 +100,17 @@ fn check_bounds(workload: &Object, objects: &Objects) -> Verdict {
     let maximum = desired + number(&strategy["rollingUpdate"]["maxSurge"]);
     let total = match workload.kind.as_str() {
         "Deployment" => requested(workload, objects),
-        // A DaemonSet replaces unavailable pods regardless of `maxSurge`.
-        _ if pods.iter().any(|pod| pod.is_active() && !pod.is_serving()) => return Ok(()),
-        _ => serving,
+        // Its limit is on nodes where a new pod is starting beside an available old one.
+        "DaemonSet" if write.old.is_none() => {
+            let starting = pods.iter().filter(|pod| pod.is_active() && !pod.is_serving() && pod.container() == write.object.container());
+            desired
+                + starting
+                    .filter(|new| {
+                        pods.iter().any(|old| old.is_serving() && old.times.created <= since && Some(old.node()) == new.required_node())
+                    })
+                    .count() as i64
+        }
+        _ => return Ok(()),
     };
     require!(total <= maximum, RolloutBounds, [workload], "{workload} has {total} replicas, and may have {maximum}");
     Ok(())

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::manifests::{self, BROKEN, object};
 use super::{NAMESPACE, STATIC_CLASS, User, Workload};
 use crate::cluster::NODES;
-use crate::object::Object;
+use crate::object::{Object, text};
 use crate::world::{note, world};
 
 const WEBHOOK: &str = "ValidatingWebhookConfiguration";
@@ -51,6 +51,12 @@ impl User {
             Workload::CustomResources => return self.create_widgets().await,
         };
         self.post_all(objects).await;
+    }
+
+    /// The bounds of a rollout apply only while no other user interferes, so one gets a head start.
+    pub async fn begin_rollout(&self) {
+        self.patch("Deployment", "web", version_patch(2)).await;
+        sleep(Duration::from_secs(4)).await;
     }
 
     /// Two claims that compete for the volumes of one class.
@@ -119,14 +125,19 @@ impl User {
     async fn operate(&mut self, workload: Workload, kind: &str, name: &str) {
         let Some(current) = list(kind, name).pop() else { return self.create(workload).await };
         // A StatefulSet does not recover from a broken version by itself, as upstream documents.
-        let (version, replicas) = (self.random.range(u64::from(kind == "StatefulSet")..=4), self.random.range(0..=4));
+        let (version, replicas) = (self.random.range(u64::from(kind == "StatefulSet")..=4), self.random.pick([0, 1, 2, 3, 4, 4, 5]));
+        // The bounds of a rollout can be checked only while nothing else disturbs it, which is likeliest at first.
+        if current.meta.generation == 1 && self.random.percent(60) {
+            return self.patch(kind, name, version_patch(version.max(2))).await;
+        }
         match self.random.range(0..=99) {
             ..35 => self.patch(kind, name, version_patch(version)).await,
             35..55 => {
                 self.patch(kind, name, version_patch(version)).await;
                 sleep(self.random.millis([50, 4000])).await;
-                // What `kubectl rollout undo` does.
-                self.patch(kind, name, json!({"template": current.spec["template"]})).await;
+                // Like `kubectl rollout undo`, this restores the previous template.
+                let previous = text(&current.container()["image"])[1..].parse().expect("images are named by version");
+                self.patch(kind, name, version_patch(previous)).await;
             }
             55..75 if kind != "DaemonSet" => self.patch(kind, &format!("{name}/scale"), json!({"replicas": replicas})).await,
             55..90 => self.delete_any("Pod", name).await,

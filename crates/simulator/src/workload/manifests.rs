@@ -13,7 +13,7 @@ pub fn object(kind: &str, name: &str, spec: Value) -> Value {
 }
 
 pub fn container(version: u64) -> Value {
-    let delay = if version == BROKEN { 1_000_000 } else { (version + 1) % 2 * 2 };
+    let delay = if version == BROKEN { 1_000_000 } else { u64::from(version > 1) * 2 };
     json!({"name": "main", "image": format!("v{version}"), "readinessProbe": {"tcpSocket": {"port": 80}, "initialDelaySeconds": delay}})
 }
 
@@ -38,9 +38,12 @@ fn rolling_update((surge, unavailable): (u64, u64)) -> Value {
 }
 
 pub fn deployment(name: &str, random: &mut Random) -> Value {
-    let strategy =
-        if random.percent(15) { json!({"type": "Recreate"}) } else { rolling_update(random.pick([(1, 0), (0, 1), (1, 1), (2, 0)])) };
-    let spec = json!({"replicas": random.range(3..=4), "strategy": strategy});
+    let strategy = if random.percent(15) {
+        json!({"type": "Recreate"})
+    } else {
+        rolling_update(random.pick([(1, 0), (0, 1), (1, 1), (2, 0), (1, 1), (2, 0)]))
+    };
+    let spec = json!({"replicas": random.pick([3, 4, 4]), "strategy": strategy});
     controller("Deployment", name, random, spec)
 }
 
