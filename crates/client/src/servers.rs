@@ -170,6 +170,8 @@ type Tcp = TokioIo<TcpStream>;
 
 /// Ends when its server is left for another one.
 pub struct Stream {
+    #[cfg(test)]
+    peer: Option<std::net::SocketAddr>,
     link: TokioIo<wire::Stream>,
     /// The other end is a proxy that takes requests with whole URLs.
     is_forwarded: bool,
@@ -179,7 +181,14 @@ pub struct Stream {
 
 impl From<Tcp> for Stream {
     fn from(tcp: Tcp) -> Self {
-        Self { link: TokioIo::new(Box::new(tcp.into_inner())), is_forwarded: false, left: None, is_left: false }
+        Self {
+            #[cfg(test)]
+            peer: tcp.inner().peer_addr().ok(),
+            link: TokioIo::new(Box::new(tcp.into_inner())),
+            is_forwarded: false,
+            left: None,
+            is_left: false,
+        }
     }
 }
 
@@ -252,7 +261,14 @@ impl Service<Uri> for Dialer {
                 (Way::Through(through), _) => {
                     let (proxy, connector) = &*through;
                     let link = TokioIo::new(connect_through(proxy, connector.clone(), &uri).boxed().await?);
-                    Ok(Stream { link, is_forwarded: proxy.forwards(&uri), left: None, is_left: false })
+                    Ok(Stream {
+                        #[cfg(test)]
+                        peer: None,
+                        link,
+                        is_forwarded: proxy.forwards(&uri),
+                        left: None,
+                        is_left: false,
+                    })
                 }
                 (Way::Only(address), _) => Ok(tcp.oneshot(at(&uri, &address)?).await?.into()),
                 (Way::Any, Some(servers)) => servers.connect(tcp, &uri).await,
@@ -321,8 +337,7 @@ mod tests {
     }
 
     fn met(stream: &Stream) -> String {
-        let Link::Http(tcp) = &stream.link else { panic!("there is no proxy") };
-        tcp.inner().peer_addr().unwrap().to_string()
+        stream.peer.unwrap().to_string()
     }
 
     fn listeners() -> ([TcpListener; 2], [String; 2]) {
