@@ -59,5 +59,6 @@ fn rates_allow_a_burst_and_then_drain() {
 
 #[test]
 fn costly_matches_are_undecided() {
-    assert_eq!("^(a|b|ab)*(?=c)".parse::<Pattern>().unwrap().matches(&"ab".repeat(40)), Err(pattern::TooCostly));
+    let pattern: Pattern = r"^(a(?!x)|b|ab)*\1c".parse().unwrap();
+    assert_eq!(pattern.matches(&("ab".repeat(40) + "ac")), Err(pattern::TooCostly));
 }
