@@ -126,6 +126,8 @@ spec:
   completions: 6
   parallelism: 2
   backoffLimit: 0
+  # Killing the kubelet cancels a container start in flight, which the runtime reports as exit code 128.
+  podFailurePolicy: {rules: [{action: Ignore, onExitCodes: {operator: In, values: [128]}}]}
   template:
     spec:
       restartPolicy: Never
@@ -139,7 +141,7 @@ fn killed(cluster: &Cluster) -> Result<()> {
     cluster.start(&[])?;
     complete(cluster, "job/many")?;
     let succeeded = cluster.jsonpath(&["job", "many"], "{.status.succeeded}")?;
-    let pods = cluster.kubectl(&["get", "pods", "-l", "job-name=many", "-o", "name"])?;
+    let pods = cluster.kubectl(&["get", "pods", "-l", "job-name=many", "--field-selector=status.phase=Succeeded", "-o", "name"])?;
     ensure!(succeeded == "6" && pods.lines().count() == 6, "{succeeded} succeeded of {pods}");
     cluster.kubectl(&["delete", "job", "many"]).map(drop)
 }
