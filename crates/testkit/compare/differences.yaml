@@ -50,6 +50,8 @@
   - custom-resources {"word":"abc"}*causes.spec.word
 
 # Deliberate differences
+- reason: we store CRDs as v1, upstream as v1beta1
+  patterns: [customresourcedefinitions.storageVersionHash]
 - reason: we also warn about a flocker PersistentVolume
   patterns: [PersistentVolume spec.flocker*.warnings]
 - reason: we serve metrics.k8s.io ourselves

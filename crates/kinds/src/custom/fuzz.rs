@@ -167,6 +167,18 @@ fn applies(choices: &mut Choices<'_>) {
     assert!(is_within(&second["spec"], &apply("two", Some(&made), &second, true)["spec"]), "force wins: {spec} {first} {second}");
 }
 
+/// Defaulting also drops the unknown fields of an embedded object's metadata.
+fn clear_metadata(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.remove("metadata");
+            fields.values_mut().for_each(clear_metadata);
+        }
+        Value::Array(items) => items.iter_mut().for_each(clear_metadata),
+        _ => {}
+    }
+}
+
 pub fn schema(data: &[u8]) {
     let mut choices = Choices(data);
     let schema = choices.schema(0);
@@ -181,6 +193,7 @@ pub fn schema(data: &[u8]) {
     let mut pruned = sent.clone();
     structure::prune(&mut pruned, &schema);
     assert!(is_within(&pruned, &sent), "pruning only takes away: {schema}");
+    clear_metadata(&mut pruned);
     assert!(is_within(&pruned, &object), "defaults only come where nothing is: {schema}");
     applies(&mut choices);
     let mut errors = FieldErrors::default();
