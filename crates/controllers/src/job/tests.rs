@@ -395,3 +395,16 @@ fn a_failure_is_tried_again_within_a_minute_and_at_the_deadline() {
         assert_eq!(plan::retry_within(Some(&cluster.job), cluster.now).as_secs(), wait);
     }
 }
+
+#[tokio::test]
+async fn a_pod_that_is_gone_but_still_cached_stays_uncounted() {
+    use client::script::{Script, status};
+    let server = Script::new([status(404, "NotFound").to_string()]);
+    server.code(0, 404);
+    let clients = crate::Clients::per_controller(Script::new([]).client(), move |_| server.client());
+    let controller = super::JobController::new(&crate::Context::new(clients, base::Tasks::new()), false);
+    let pod = json!({"metadata": {"name": "p", "namespace": "n", "uid": "u", "finalizers": ["batch.kubernetes.io/job-tracking"]}});
+    let pods: [Arc<KnownPod>; 1] = [Arc::new(serde_json::from_value(pod).unwrap())];
+    let (tracked, failure) = controller.release(&client::ObjectKey::new("n", "job"), &pods, &pods).await;
+    assert!(tracked.contains("u") && failure.is_none());
+}

@@ -184,3 +184,27 @@ fn is_held_by_others(namespace: &Namespace) -> bool {
 fn is_pods(resource: &Resource) -> bool {
     resource.api.group.is_empty() && resource.api.plural == "pods"
 }
+
+#[cfg(test)]
+mod tests {
+    use client::script::{Script, event, initial_events_end};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stale_cache_does_not_empty_a_recreated_namespace() {
+        let old = json!({"metadata": {"name": "n", "uid": "old", "deletionTimestamp": "2026-01-01T00:00:00Z"},
+            "spec": {"finalizers": [FINALIZER]}, "status": {"phase": "Terminating"}});
+        let cache = Script::new([event("ADDED", old) + &initial_events_end(5)]);
+        let server = Script::new([json!({"metadata": {"name": "n", "uid": "new"}}).to_string()]);
+        let client = server.client();
+        let clients = crate::Clients::per_controller(cache.client(), move |_| client.clone());
+        let controller = NamespaceController::new(&Context::new(clients, base::Tasks::new()));
+        let reconciled = tokio::time::timeout(Duration::from_secs(60), async {
+            controller.synced().await;
+            controller.reconcile(&"n".to_owned()).await
+        });
+        assert_eq!((reconciled.await.unwrap().unwrap(), server.requests().len()), (Next::Done, 1));
+    }
+}
