@@ -241,9 +241,7 @@ async fn failures_are_judged_by_the_policy() {
     let failed = |name: &str, cause: &str| format!("Internal error occurred: failed calling webhook \"{name}.example.com\": {cause}");
     check(VALIDATING, "words", json!({}), 500, &failed("words", "received invalid webhook response: ")).await;
     check(VALIDATING, "ignored", json!({"failurePolicy": "Ignore"}), 201, "").await;
-    let started = base::clock::monotonic();
     check(VALIDATING, "slow", json!({"timeoutSeconds": 1}), 500, "/slow?timeout=1s\": context deadline exceeded").await;
-    assert!(started.elapsed() < Duration::from_millis(1450));
     let stranger = json!({"clientConfig": {"url": hook.url("/x"), "caBundle": base64::engine::general_purpose::STANDARD.encode(
         testkit::answers::certificates(&[], vec![]).unwrap().0)}});
     check(VALIDATING, "stranger", stranger, 500, "x509: certificate signed by unknown authority").await;

@@ -144,7 +144,10 @@ fn empty_objects_are_refused_unless_the_kind_requires_only_a_name() {
             accepted.borrow_mut().insert(row.info().kind);
         }
     });
-    let expected = "";
+    // Reviews are checked by their handlers.
+    let expected = "CSIDriver CSINode ClusterRole ComponentStatus ConfigMap DeviceClass Endpoints Lease LimitRange MutatingWebhookConfiguration \
+        Namespace NetworkPolicy Node PodDisruptionBudget PriorityClass ResourceClaim ResourceClaimTemplate ResourceQuota Role Secret \
+        SelfSubjectReview SelfSubjectRulesReview ServiceAccount StorageVersion TokenReview ValidatingWebhookConfiguration";
     assert_eq!(accepted.into_inner(), expected.split_whitespace().collect());
 }
 

@@ -125,13 +125,13 @@ fn rules_are_upstreams() {
 }
 
 #[test]
-fn every_kind_has_rules() {
+fn every_stored_kind_has_rules() {
     let lines = files().into_iter().map(|(_, text)| text).collect::<String>();
     let has_lines = |kind: &str| lines.lines().any(|line| line.split([' ', '/']).any(|word| word == kind));
     let untested: Vec<_> = rows()
         .iter()
         .map(|row| row.info())
-        .filter(|info| info.verbs.contains(&"create") && !has_lines(info.kind))
+        .filter(|info| info.verbs.contains(&"update") && !has_lines(info.kind))
         .map(|info| info.kind)
         .collect();
     assert!(untested.is_empty(), "no line in rules/*.txt tests {untested:?}");

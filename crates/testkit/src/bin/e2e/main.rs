@@ -1,4 +1,4 @@
-//! The end-to-end tests: real kubectl and containerd against the real binary. `e2e --binary target/release/oxikube [--containerd FOLDER] [--older PROGRAM] [--upstream FOLDER] [FILTER...]`.
+//! The end-to-end tests: real kubectl and containerd against the real binary. `e2e --binary target/release/oxikube [--retries N] [--containerd FOLDER] [--older PROGRAM] [--upstream FOLDER] [FILTER...]`.
 //! With upstream's programs only those run that mix them with ours. With another version only the long tests run that move clusters from one to another; with the folder of another containerd only those that depend on the container
 //! runtime. Three lanes run beside one another, since tests wait more than they work: those that share a cluster, those that make hosts of their own, and those of a
 //! cluster that is left alone, then more that share one. A lane that is done helps with the host tests.
@@ -215,10 +215,12 @@ fn main() -> ExitCode {
 fn run() -> Result<bool> {
     let mut binary = PathBuf::from("target/release/oxikube");
     let mut filters = Vec::new();
+    let mut retries = 0;
     let mut other_runtime = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
+            "--retries" => retries = arguments.next().and_then(|count| count.parse().ok()).context("--retries takes a number")?,
             "--containerd" => {
                 let folder = PathBuf::from(arguments.next().context("--containerd takes the folder of its programs")?);
                 testkit::host::prefer_programs(&folder.canonicalize().with_context(|| folder.display().to_string())?)?;
@@ -253,7 +255,7 @@ fn run() -> Result<bool> {
     if shared.is_empty() && quiet.is_empty() && apart.is_empty() && hosts.is_empty() {
         bail!("no test has one of {filters:?} in its name");
     }
-    let tally = Tally::default();
+    let tally = Tally { retries, ..Tally::default() };
     let (serial, parallel): (Vec<&HostTest>, _) = hosts.into_iter().partition(|(name, _)| SERIAL.iter().any(|part| name.starts_with(part)));
     let queue = Mutex::new(parallel.into_iter());
     let drain_queue = || {
@@ -298,21 +300,29 @@ fn on_cluster(tally: &Tally, tests: &[Test], up: impl Fn() -> Result<Cluster>) -
 struct Tally {
     passed: Mutex<usize>,
     failed: Mutex<Vec<&'static str>>,
+    /// A test that passes on a retry is reported as flaky.
+    retries: u32,
 }
 
 impl Tally {
     /// Whether it passed. A panic in a test is a failure of that test, and its cluster still goes down.
     fn run(&self, name: &'static str, test: impl Fn() -> Result<()>) -> bool {
-        let started = testkit::wait::now();
-        let result = std::panic::catch_unwind(AssertUnwindSafe(&test)).unwrap_or_else(|_| Err(anyhow!("it panicked; see above")));
-        let seconds = started.elapsed().as_secs_f64();
-        match result {
-            Ok(()) => {
-                println!("test {name} ... ok ({seconds:.1} s)");
-                *self.passed.lock() += 1;
-                return true;
+        for attempt in 0..=self.retries {
+            let started = testkit::wait::now();
+            let result = std::panic::catch_unwind(AssertUnwindSafe(&test)).unwrap_or_else(|_| Err(anyhow!("it panicked; see above")));
+            let seconds = started.elapsed().as_secs_f64();
+            match result {
+                Ok(()) => {
+                    println!("test {name} ... ok ({seconds:.1} s)");
+                    if attempt > 0 {
+                        println!("FLAKY: {name}");
+                    }
+                    *self.passed.lock() += 1;
+                    return true;
+                }
+                Err(error) if attempt < self.retries => println!("test {name} failed ({seconds:.1} s), retrying:\n{error:#}\n"),
+                Err(error) => println!("test {name} ... FAILED ({seconds:.1} s)\n{error:#}\n"),
             }
-            Err(error) => println!("test {name} ... FAILED ({seconds:.1} s)\n{error:#}\n"),
         }
         self.failed.lock().push(name);
         false
