@@ -63,7 +63,8 @@ pub fn seconds_between(from: Timestamp, to: Timestamp) -> i64 {
 pub fn next_available(pods: &[Arc<KnownPod>], min_ready_seconds: i32, now: Timestamp) -> Option<Duration> {
     let waiting = pods.iter().filter(|pod| is_ready(pod) && !is_available(pod, min_ready_seconds, now));
     let left = waiting.filter_map(|pod| ready_since(pod)).map(|since| i64::from(min_ready_seconds) - seconds_between(since, now)).min()?;
-    Some(Duration::from_secs(u64::try_from(left.max(1)).unwrap_or(1)))
+    // A longer wait comes from a wrong clock, and would outlast its correction.
+    Some(Duration::from_secs(u64::try_from(left.min(min_ready_seconds.into()).max(1)).unwrap_or(1)))
 }
 
 fn restarts(pod: &KnownPod) -> i32 {
@@ -107,6 +108,12 @@ mod tests {
     use super::*;
 
     struct Given(&'static str, Option<&'static str>, &'static str, Option<i64>, i32, i64, i32);
+
+    #[test]
+    fn a_clock_that_is_behind_does_not_prolong_the_wait() {
+        let pods = [pod(&Given("p", Some("n"), "Running", Some(-3600), 0, 0, 0))];
+        assert_eq!(next_available(&pods, 10, Timestamp::from_second(1_000_000).unwrap()), Some(Duration::from_secs(10)));
+    }
 
     /// name, node, phase, seconds ready, restarts, age, cost
     fn pod(given: &Given) -> Arc<KnownPod> {

@@ -74,6 +74,12 @@ fn plan_family(snapshot: &Snapshot, family: &str, plan: &mut Plan) {
     }
     let mut existing: HashMap<String, Vec<&Arc<EndpointSlice>>> = HashMap::new();
     for slice in snapshot.slices.iter().filter(|slice| slice.address_type == family && slice.metadata.deletion_timestamp.is_none()) {
+        // A slice of an earlier Service of this name would never be collected, or too early. A terminating Service may be orphaning its own.
+        let service = &snapshot.service.metadata;
+        if service.deletion_timestamp.is_none() && !client::is_controlled_by(&slice.metadata, service.uid.as_deref().unwrap_or_default()) {
+            plan.delete.push(slice.clone());
+            continue;
+        }
         existing.entry(ports_key(slice.ports.as_deref().unwrap_or_default())).or_default().push(slice);
     }
     if wanted.is_empty() {

@@ -120,3 +120,11 @@ fn a_dropped_family_loses_its_slices() {
     assert_eq!((plan.create.len(), plan.delete.len()), (1, 1));
     assert_eq!(plan.create[0].address_type, "IPv6");
 }
+
+#[test]
+fn a_slice_that_the_service_does_not_own_is_replaced() {
+    let mut slices = plan(&snapshot(service(json!({})), &["a"], Vec::new())).create;
+    slices[0].metadata.owner_references = None;
+    let plan = plan(&snapshot(service(json!({})), &["a"], slices));
+    assert_eq!((plan.create.len(), plan.delete.len()), (1, 1));
+}

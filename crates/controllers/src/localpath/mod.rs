@@ -124,7 +124,15 @@ impl Controller for LocalPath {
         let on = queue.clone();
         self.claims.on_change(move |delta| on.add(client::key_of(&**delta.object())));
         let on = queue.clone();
-        self.volumes.on_change(move |delta| on.add(client::key_of(&**delta.object())));
+        self.volumes.on_change(move |delta| {
+            on.add(client::key_of(&**delta.object()));
+            // After a restore, the claim can be pending again while the cache still has its volume.
+            if let client::Delta::Deleted(volume) = delta
+                && let Some(claim) = &api::volumes::volume_spec(volume).claim_ref
+            {
+                on.add(ObjectKey::new(claim.namespace.clone().unwrap_or_default(), claim.name.clone().unwrap_or_default()));
+            }
+        });
     }
 
     async fn synced(&self) {
@@ -142,5 +150,38 @@ impl Controller for LocalPath {
             self.provision(&claim, key).await?;
         }
         Ok(Next::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::{Script, event, initial_events_end};
+    use serde_json::json;
+
+    use super::*;
+
+    fn provisioner(volume_events: String, response: String) -> LocalPath {
+        let informers = |events: Option<String>| Informers::new(Script::new(events).client(), Tasks::new());
+        let (client, place) = (Script::new([response]).client(), Location { node: "n".into(), folder: PathBuf::new() });
+        let (claims, volumes, classes) = (informers(None).of(), informers(Some(volume_events)).of(), informers(None).of());
+        LocalPath { place, claims, volumes, classes, recorder: Recorder::new(client.clone(), "test", ""), client }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_volume_that_vanishes_queues_its_claim() {
+        let volume = json!({"metadata": {"name": "v"}, "spec": {"claimRef": {"namespace": "n", "name": "c"}}});
+        let events = event("ADDED", volume.clone()) + &initial_events_end(5) + &event("DELETED", volume);
+        let (provisioner, queue) = (provisioner(events, String::new()), WorkQueue::new());
+        provisioner.watch(&queue);
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        assert_eq!(queue.len(), 2);
+    }
+
+    #[tokio::test]
+    async fn data_stays_if_the_cached_volume_is_outdated() {
+        let volume = |version: &str| json!({"metadata": {"name": "v", "resourceVersion": version}});
+        let (data, cached) = (tempfile::tempdir().unwrap(), serde_json::from_value(volume("1")).unwrap());
+        provisioner(String::new(), volume("2").to_string()).remove(&cached, Removal::WithData(data.path().into())).await.unwrap();
+        assert!(data.path().exists());
     }
 }
