@@ -43,7 +43,7 @@ fn objects_are_read_and_written_as_serde_does() {
     check::<Event>(&json!({"metadata": {}, "eventTime": "2026-01-02T03:04:05.000600Z", "count": 3}));
     check::<Condition>(&json!({"type": "a", "lastTransitionTime": "2026-01-02T03:04:05Z"}));
     check::<JSONSchemaProps>(
-        &json!({"type": "object", "enum": [null, {"a": 1}], "maximum": 1.0, "default": null, "additionalProperties": false,
+        &json!({"type": "object", "enum": [null, {"a": 1}], "maximum": 1.5, "default": null, "additionalProperties": false,
         "properties": {"a": {"items": {"type": "string"}}, "b": {"items": [{}], "additionalProperties": {"not": {}}}},
         "dependencies": {"a": ["b"], "b": {"type": "x"}}, "$ref": "r", "x-kubernetes-list-type": "map"}),
     );

@@ -78,7 +78,7 @@ impl References {
 
     fn watch<K: client::meta::Object>(&self, api: &Api<K>, name: &str) -> Informer<K> {
         let (informer, changed) =
-            (Informer::start(api, Selection::new(&format!("metadata.name={name}"), ""), &self.tasks), self.changed.clone());
+            (Informer::start(api, Selection::new(format!("metadata.name={name}"), ""), &self.tasks), self.changed.clone());
         informer.on_change(move |_| changed.notify_one());
         informer
     }

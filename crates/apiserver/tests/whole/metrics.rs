@@ -102,7 +102,7 @@ async fn requests_to_the_store_are_counted_by_operation_and_resource() {
         r#"etcd_requests_total{operation="update",group="example.com",resource="things"} 1"#,
         r#"etcd_requests_total{operation="get",group="apps",resource="deployments"} 2"#,
         r#"etcd_request_errors_total{operation="get",group="apps",resource="deployments"} 0"#,
-        r#"etcd_request_errors_total{operation="list",group="batch",resource="jobs"} 1"#,
+        r#"etcd_request_errors_total{operation="get",group="batch",resource="jobs"} 1"#,
         r#"etcd_request_duration_seconds_count{operation="get",group="apps",resource="deployments"} 2"#,
         r#"etcd_request_duration_seconds_bucket{le="60.0",operation="get",group="apps",resource="deployments"} 2"#,
         r#"etcd_request_duration_seconds_bucket{le="+Inf",operation="get",group="apps",resource="deployments"} 2"#,

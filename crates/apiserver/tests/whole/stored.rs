@@ -128,8 +128,8 @@ async fn what_was_stored_with_zeros_is_not_changed_by_being_sent_again() {
         let before = get(&service, &path).await.1;
         assert_eq!(send("PUT", "application/json", before.to_string()).await, before);
         assert_eq!(send("PATCH", "application/merge-patch+json", case.3.to_string()).await, before);
-        let label = json!([{"op": "add", "path": "/metadata/labels", "value": {"a": "b"}}]);
-        let after = send("PATCH", "application/json-patch+json", label.to_string()).await.to_string();
+        let annotation = json!([{"op": "add", "path": "/metadata/annotations", "value": {"a": "b"}}]);
+        let after = send("PATCH", "application/json-patch+json", annotation.to_string()).await.to_string();
         assert!(!after.contains(r#":"""#) && !after.contains("1.5") && !after.contains(r#""count""#), "{after}");
     }
     tasks.stop();
