@@ -75,12 +75,19 @@ pub async fn put(call: &Call, name: &str, value: Bytes, expected: i64, claims: &
     match put_exactly(call, name, value.clone(), expected, claims).await {
         Err(error) if error.is(Reason::RequestEntityTooLarge) && content_type(&call.headers) != super::patch::APPLY => {
             let mut object = serde_json::from_slice(&value).map_err(StatusError::internal)?;
-            kinds::apply::take_listed(&mut object).ok_or(error)?;
-            put_exactly(call, name, object.to_string().into(), expected, claims).await
+            let had_fields = kinds::apply::take_listed(&mut object).is_some();
+            let smaller = object.to_string();
+            if !had_fields || smaller.len() > MAX_WITHOUT_MANAGED_FIELDS {
+                return Err(error);
+            }
+            put_exactly(call, name, smaller.into(), expected, claims).await
         }
         result => result,
     }
 }
+
+/// etcd's default limit, less room for the key and a deletion timestamp: such an object has nothing left to drop when it is deleted.
+const MAX_WITHOUT_MANAGED_FIELDS: usize = (3 << 19) - 1024;
 
 async fn put_exactly(call: &Call, name: &str, value: Bytes, expected: i64, claims: &Claims) -> Result<Put, StatusError> {
     let (collection, source) = (select::collection(call)?, call.source()?);
