@@ -65,7 +65,9 @@ impl Load {
         }
         let acknowledged = std::mem::take(&mut *self.seen.acknowledged.lock());
         for member in members {
-            member.range(RangeRequest::new(KeyRange::one("barrier"))).await.unwrap();
+            // A member that has just restarted may still be receiving a snapshot.
+            super::cluster::until("the member has caught up", async || member.range(RangeRequest::new(KeyRange::one("barrier"))).await)
+                .await;
             let request = RangeRequest { serializable: true, keys_only: true, ..RangeRequest::new(KeyRange::prefix("load/")) };
             let found = member.range(request).await.unwrap();
             let held: std::collections::HashMap<_, _> = found.kvs.iter().map(|kv| (kv.key.clone(), kv.mod_revision)).collect();
