@@ -92,8 +92,10 @@ impl Pods {
                     self.listed.lock().insert(hash(&pod));
                 }
                 match self.done(&pod) {
-                    // A store that was restored has lower revisions.
-                    Some(done) if is_listed && done.revision != revision_of(&pod.metadata) => _ = self.done.lock().remove(&hash(&pod)),
+                    // A store that was restored has lower revisions, and a state that it has lost may have replaced a pending timer.
+                    Some(done) if is_listed && (!done.rests || done.revision != revision_of(&pod.metadata)) => {
+                        _ = self.done.lock().remove(&hash(&pod))
+                    }
                     Some(_) => return,
                     None => {}
                 }
@@ -250,4 +252,33 @@ impl Pods {
 
 fn hash(pod: &Heard) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(pod.uid())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::super::Options;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_relist_queues_a_pod_that_has_yet_to_finish() {
+        let flags = Options::augment_args(clap::Command::new("hollow")).get_matches_from(["hollow", "--nodes=1"]);
+        let client = client::script::Script::new([]).client();
+        let fleet = Arc::new(Fleet {
+            options: Options::from_arg_matches(&flags).unwrap(),
+            adopted: Vec::new(),
+            labels: Default::default(),
+            taints: Vec::new(),
+            recorder: client::Recorder::new(client.clone(), "kubelet", ""),
+            client,
+            system_info: Default::default(),
+            allocations: vec![Mutex::default()],
+        });
+        let pods = Pods { fleet, waiting: Mutex::default(), done: Mutex::default(), listed: Mutex::default(), queue: WorkQueue::new() };
+        let pod = Heard::decode(br#"{"metadata":{"uid":"u","resourceVersion":"5"},"spec":{"nodeName":"hollow-0"}}"#).unwrap();
+        pods.done.lock().insert(hash(&pod), Done { revision: 5, rests: false });
+        [Step::Listing, Step::Listed(Arc::new(pod)), Step::Complete].into_iter().for_each(|step| pods.step(step));
+        assert_eq!(pods.queue.len(), 1);
+    }
 }
