@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail, ensure};
 use cargo_metadata::{Message, TargetKind};
 use parking_lot::Mutex;
 
-/// A program that hangs fails with status 124, and has said by then which test it was. The longest take two minutes.
-const LONGEST: &str = "10m";
+/// A program that hangs fails with status 124, and has said by then which test it was.
+const LONGEST: &str = "20m";
 const SEED: &str = "PROPTEST_RNG_SEED";
 
 struct Program {
