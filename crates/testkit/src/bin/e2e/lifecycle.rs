@@ -117,7 +117,12 @@ fn crash_loop(cluster: &Cluster) -> Result<()> {
     let message = cluster.jsonpath(&["pod", "crasher"], "{.status.containerStatuses[0].state.waiting.message}")?;
     ensure!(message.starts_with("back-off 10s restarting failed container=main pod=crasher_default("), "{message}");
     ensure!(cluster.jsonpath(&["pod", "crasher"], "{.status.containerStatuses[0].lastState.terminated.exitCode}")? == "5", "the exit code");
-    ensure!(cluster.kubectl(&["get", "pod", "crasher"])?.contains("CrashLoopBackOff"), "kubectl shows it");
+    // The first back-off may be over by now.
+    wait::until(Duration::from_secs(60), "kubectl shows the back-off", || {
+        let table = cluster.kubectl(&["get", "pod", "crasher"])?;
+        ensure!(table.contains("CrashLoopBackOff"), "{table}");
+        Ok(())
+    })?;
     cluster.wait_value(&["pod", "ends"], "{.status.phase}", "Succeeded", 20)?;
     cluster.wait_value(&["pod", "breaks"], "{.status.phase}", "Failed", 20)?;
     let state = cluster.jsonpath(&["pod", "breaks"], "{.status.containerStatuses[0].state.terminated.message}")?;
