@@ -12,7 +12,7 @@ use crate::options::CpuPolicy;
 use crate::pod::resize::{Cause, note};
 use crate::pod::resources::{pod_request_milli, qos};
 use crate::pod::worker::Shared;
-use crate::pod::{spec, uid};
+use crate::pod::{api_status, is_mirror, spec, uid};
 use crate::pods::Workers;
 
 /// Looks at every pod that asks for another size than it has. Each one that is granted changes the room for the next.
@@ -26,6 +26,9 @@ pub fn settle(context: &Context, workers: &Workers) {
             desired.asked.filter(|_| stays).map(|asked| (shared, asked))
         })
         .collect();
+    if asking.is_empty() || is_adopting(context, workers) {
+        return;
+    }
     asking.sort_by_key(|(shared, asked)| (rank(&shared.pod(), asked), shared.desired().asked_at));
     for (shared, asked) in asking {
         let active = workers.active(&context.statuses);
@@ -53,6 +56,12 @@ pub fn settle(context: &Context, workers: &Workers) {
             }
         }
     }
+}
+
+/// After a restart, running pods get their workers one by one. Until all have one, the node looks emptier than it is.
+fn is_adopting(context: &Context, workers: &Workers) -> bool {
+    let was_started = |pod: &Pod| api_status(pod).start_time.is_some() && pod.metadata.deletion_timestamp.is_none() && !is_mirror(pod);
+    !context.pods.is_synced() || context.pods.list().iter().any(|pod| was_started(pod) && workers.get(uid(pod)).is_none())
 }
 
 /// Who comes first: those that do not grow, then by priority, then guaranteed pods (sortPendingResizes).
