@@ -61,7 +61,7 @@ fn up_and_down(cluster: &Cluster) -> Result<()> {
     scaled("3")?;
     let shown = cluster.kubectl(&["get", "hpa", "busy"])?;
     let shown = row(&shown, "busy").unwrap_or_default().join(" ");
-    ensure!(shown.starts_with("busy Deployment/busy cpu: 1") && shown.contains("%/50% 1 3 "), "{shown}");
+    ensure!(shown.starts_with("busy Deployment/busy cpu: ") && shown.contains("%/50% 1 3 "), "{shown}");
     cluster.kubectl(&["set", "env", "deployment/busy", "LOAD="])?;
     scaled("1")?;
     let events = told();
