@@ -69,7 +69,7 @@
   - PersistentVolumeClaim spec.dataSourceRef.namespace
   - StatefulSet spec.updateStrategy*maxUnavailable
   - CSIDriver spec.preventPodSchedulingIfMissing
-  - CustomResourceDefinition *conditions*observedGeneration | * | absent
+  - CustomResourceDefinition *status*observedGeneration | * | absent
 - reason: we accept input that upstream rejects, because earlier oxikube releases did; an empty string gets the field's default
   patterns:
   - 'sweep *: "" | .code | 201 | 422'
@@ -109,6 +109,11 @@
   - CSINode *.managedFields | *"f:drivers":{}* | absent
 - reason: errors are always JSON, whatever the Accept header says
   patterns: ['requests "application/* | .only | "application/json"']
+- reason: an indented error ends with a newline, a patch error has no empty details, and 1.0 in a schema's enum is kept as written
+  patterns:
+  - 'requests "?pretty=true" | .only | *404\n}\n" | '
+  - 'requests *.body.details | absent | {}'
+  - '.enum.0 | 1.0 | 1'
 - reason: an error about an immutable spec has no diff
   patterns: ['causes.spec*\n@@ -']
 - reason: no warning for a ratcheted CEL rule, or for an unknown format on a type other than string
@@ -129,8 +134,8 @@
   - Service *.f:spec.f:clusterIPs
   - ServiceAccount secrets.0* | .body.metadata.managedFields
   - ConfigMap metadata.resourceVersion* | .body.metadata.resourceVersion
-- reason: a local APIService that a user creates has no Available condition
-  patterns: [APIService *Local APIServices are always available, APIService table | .body.rows.0.cells.2]
+- reason: a local APIService gets its Available condition after its creation, not with it
+  patterns: [APIService *.managedFields.kube-apiserverUpdatestatus, APIService *Local APIServices are always available, APIService table | .body.rows.0.cells.2]
 - reason: a CRD's verbs and subresources are listed in another order; upstream's IPAddress rows have a cell without a column
   patterns: [WAIT /apis/compare.test/v1 | .body.resources., IPAddress table | .body.rows.0.cells]
 - reason: both reject the request, with another 4xx status or other wording
@@ -149,6 +154,8 @@
   patterns:
   - 'sweep *: "" | .body.details.causes.'
   - 'sweep * metadata: {} | .body.details.causes.metadata.name'
+  - 'rules *: "" | .body.details.causes.'
+  - CertificateSigningRequest approval *causes.*mutually exclusive
   - APIService *causes.spec.version |
   - CertificateSigningRequest *causes.spec.request
   - CustomResourceDefinition *causes.spec.version |
