@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 const AS_WORKER: [&str; 2] = ["--as=system:node:worker", "--as-group=system:nodes"];
 const APPROVE: [&str; 4] = ["label", "node", "worker", "node-role.kubernetes.io/ingress=true"];
 const AUTH_PORT: u16 = 4180;
-const OBJECTS: &str = r#"
+const OBJECTS: &str = r#"---
 {apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "ann:{PLAIN}word"}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {name: unrelated}}
