@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,7 +14,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 use tower::ServiceExt;
 use wire::Stream;
 
@@ -46,11 +46,11 @@ pub fn endpoint(uri: &Uri) -> (&str, u16) {
 impl Connector {
     async fn connect(self, server: Uri) -> Result<Transport, Cause> {
         let Some(proxy) = self.proxies.select(&server) else {
-            return Ok(Transport { io: TokioIo::new(self.open(&server).await?), is_forwarded: false });
+            return Ok(Transport::new(self.open(&server).await?, false));
         };
         let stream = self.open(proxy.address()).await.map_err(|cause| Cause::Proxy(cause.to_string()))?;
         let stream = timeout(DIAL_TIMEOUT, proxy.handshake(stream, &server)).await.map_err(|_| Cause::Proxy("i/o timeout".into()))??;
-        Ok(Transport { io: TokioIo::new(self.secure(stream, &server).await?), is_forwarded: proxy.forwards(&server) })
+        Ok(Transport::new(self.secure(stream, &server).await?, proxy.forwards(&server)))
     }
 
     async fn open(&self, uri: &Uri) -> Result<Stream, Cause> {
@@ -114,6 +114,15 @@ pub struct Transport {
     io: TokioIo<Stream>,
     /// The peer is a proxy that expects absolute URLs.
     is_forwarded: bool,
+    /// Reads wait for the first write, because hyper rejects a response that precedes its request, as from `nc -l` behind a probe.
+    /// The wait is bounded, so that a spare connection in the pool still notices when it is closed.
+    before_request: Option<Pin<Box<Sleep>>>,
+}
+
+impl Transport {
+    fn new(stream: Stream, is_forwarded: bool) -> Self {
+        Self { io: TokioIo::new(stream), is_forwarded, before_request: Some(Box::pin(sleep(Duration::from_secs(1)))) }
+    }
 }
 
 impl Connection for Transport {
@@ -124,12 +133,19 @@ impl Connection for Transport {
 
 impl Read for Transport {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
+        if let Some(wait) = &mut self.before_request {
+            ready!(wait.as_mut().poll(context));
+        }
         Pin::new(&mut self.io).poll_read(context, buffer)
     }
 }
 
 impl Write for Transport {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.before_request.take().is_some() {
+            // hyper reads and writes in one task.
+            context.waker().wake_by_ref();
+        }
         Pin::new(&mut self.io).poll_write(context, bytes)
     }
 

@@ -134,3 +134,15 @@ async fn the_blocking_client_streams_inside_a_runtime() {
     let response = Blocking::new(builder.build()).unwrap().send(Request::get("http://one.test").body(Bytes::new()).unwrap()).unwrap();
     assert_eq!(response.into_body().read_to_end(&mut Vec::new()).unwrap(), body.len());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_response_may_precede_the_request() {
+    let dial = |_: String, _: u16| async {
+        let (ours, mut theirs) = tokio::io::duplex(4096);
+        theirs.write_all(OK.as_bytes()).await?;
+        tokio::spawn(async move { theirs.read_to_end(&mut Vec::new()).await });
+        std::io::Result::Ok(Box::new(ours) as wire::Stream)
+    };
+    let client = Client::builder("test").proxies(Proxies::Direct).dialer(dial).build();
+    assert_eq!(client.get("http://pod.test/", 10).await.unwrap().body(), "hi");
+}
