@@ -23,7 +23,7 @@ pub async fn publish(client: &Client, ours: &[Arc<Policy>], all: &[Arc<Ingress>]
     for ingress in all {
         let wanted: &[&str] = if is_ours(ingress) { &own } else { &[] };
         let present = addresses(ingress);
-        if present == wanted || (wanted.is_empty() && present != own) {
+        if present == wanted || (!is_ours(ingress) && present != own) {
             continue;
         }
         let points: Value = wanted.iter().map(|ip| json!({ "ip": ip })).collect();
