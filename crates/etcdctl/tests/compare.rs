@@ -171,7 +171,7 @@ const MISTAKES: &[Line] = &[
     ("get a --limit x", ""),
     ("get a --limit", ""),
     ("get a --odd", ""),
-    ("get a -o", ""),
+    ("get a -j", ""),
     ("get a --prefix=x", ""),
     ("get a --rev=99", ""),
     ("get a -w odd", ""),
