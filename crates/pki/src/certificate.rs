@@ -62,7 +62,8 @@ impl Certificate {
             uid: user_id(parsed.subject()),
             dns_names,
             ip_addresses,
-            is_ca: parsed.is_ca(),
+            // X.509 v1 has no basic constraints. Go and OpenSSL accept a self-issued v1 certificate as a root.
+            is_ca: parsed.is_ca() || (parsed.version() == x509_parser::x509::X509Version::V1 && parsed.subject() == parsed.issuer()),
             not_before: time(parsed.validity().not_before.timestamp())?,
             not_after: time(parsed.validity().not_after.timestamp())?,
             subject: parsed.subject().as_raw().to_vec(),

@@ -78,3 +78,8 @@ fn many_certificates_do_not_make_the_search_long() {
     let chain: Vec<_> = std::iter::once(der("plain")).chain(others).collect();
     assert_eq!(ca.verify(&chain, Purpose::Client, Certificate::from_pem(&read("plain")).unwrap().not_before), Err(Fault::TooMany));
 }
+
+#[test]
+fn a_v1_certificate_is_a_ca_only_if_self_issued() {
+    assert_eq!(["old", "below-old"].map(|name| Certificate::from_pem(&read(name)).unwrap().is_ca), [true, false]);
+}
