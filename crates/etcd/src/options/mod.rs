@@ -260,11 +260,27 @@ impl Options {
         let Some(path) = given(self.config_file) else {
             let (discovery_cacert, discovery_cert) = (given(self.discovery_cacert), given(self.discovery_cert));
             let (wal_dir, discovery_key) = (given(self.wal_dir), given(self.discovery_key));
-            return Ok(Self { config_file: None, wal_dir, discovery_cacert, discovery_cert, discovery_key, ..self });
+            let options = Self { config_file: None, wal_dir, discovery_cacert, discovery_cert, discovery_key, ..self };
+            return Ok(options.with_default_host(base::address::outward(false)));
         };
         let wrong = |reason: String| OptionsError::File { path: path.clone(), reason };
         let text = std::fs::read_to_string(&path).map_err(|error| wrong(error.to_string()))?;
-        file::parse(&text).map_err(wrong)
+        Ok(file::parse(&text).map_err(wrong)?.with_default_host(base::address::outward(false)))
+    }
+
+    /// A member that listens for peers on 0.0.0.0 advertises the default route's address, unless it was given a URL
+    /// (server/embed/config.go, UpdateDefaultClusterFromName). An `--initial-cluster` that names localhost keeps it.
+    fn with_default_host(mut self, host: Option<std::net::IpAddr>) -> Self {
+        let default = Self::default().initial_advertise_peer_urls;
+        let is_listed = self.initial_cluster.as_ref().is_some_and(|cluster| cluster.contains(&default));
+        let wildcard = self.listen_peer_urls.split(',').next().and_then(|url| url.split_once("://0.0.0.0:"));
+        if let (Some(host), Some((_, port))) = (host, wildcard)
+            && self.initial_advertise_peer_urls == default
+            && !is_listed
+        {
+            self.initial_advertise_peer_urls = format!("http://{host}:{port}");
+        }
+        self
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -489,6 +505,18 @@ mod tests {
     fn envtest_finds_its_flag_in_the_help() {
         let help = <Line as clap::CommandFactory>::command().render_long_help().to_string();
         assert!(help.lines().any(|line| line.trim_start().starts_with("--unsafe-no-fsync")), "{help}");
+    }
+
+    #[test]
+    fn a_wildcard_listener_advertises_the_default_route_address() {
+        for (flags, expected) in [
+            ("--listen-peer-urls=http://0.0.0.0:2390", "http://192.0.2.7:2390"),
+            ("--listen-peer-urls=http://127.0.0.1:2380", "http://localhost:2380"),
+            ("--listen-peer-urls=http://0.0.0.0:2380 --initial-advertise-peer-urls=http://a:1", "http://a:1"),
+            ("--listen-peer-urls=http://0.0.0.0:2380 --initial-cluster=default=http://localhost:2380", "http://localhost:2380"),
+        ] {
+            assert_eq!(parse(flags).with_default_host("192.0.2.7".parse().ok()).peer_urls().unwrap(), [expected], "{flags}");
+        }
     }
 
     #[test]
