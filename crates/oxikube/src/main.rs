@@ -121,10 +121,16 @@ fn main() -> ExitCode {
     match runtime.block_on(run(cli.command, umask)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            base::logging::failed(&format!("{error:#}"));
+            base::logging::failed(&with_causes(&error));
             ExitCode::FAILURE
         }
     }
+}
+
+/// Like `{error:#}`, but without the causes that an error's own message already ends with.
+fn with_causes(error: &anyhow::Error) -> String {
+    let append = |text: String, cause: String| if text.ends_with(&cause) { text } else { format!("{text}: {cause}") };
+    error.chain().map(ToString::to_string).reduce(append).unwrap_or_default()
 }
 
 /// Says what has become of flags of earlier versions, and leaves them out.
@@ -201,6 +207,12 @@ mod tests {
          --listen-client-urls https://192.0.2.1:2379,https://127.0.0.1:2379 --advertise-client-urls https://192.0.2.1:2379 --initial-cluster-token etcd-cluster-0 \
          --initial-cluster controller-0=https://192.0.2.1:2380 --initial-cluster-state new --data-dir=/var/lib/etcd",
     ];
+
+    #[test]
+    fn a_cause_is_printed_once() {
+        let error = anyhow::anyhow!("not a CA").context("ca.crt: not a CA").context("starting the signer");
+        assert_eq!(with_causes(&error), "starting the signer: ca.crt: not a CA");
+    }
 
     fn parse(line: &str) -> Result<Command, String> {
         let words = std::iter::once("oxikube").chain(line.split_whitespace()).map(OsString::from).collect();
