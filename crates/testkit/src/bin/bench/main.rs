@@ -1,5 +1,5 @@
 //! Speed and size of a real cluster, and of `oxikube etcd` beside a real etcd, each figure beside its target.
-//! `bench --binary target/release/oxikube [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | why | limit | etcd [PHASE]]`.
+//! `bench --binary target/release/oxikube [cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | kubelet | events | churn MINUTES | why | limit | etcd [PHASE]]`.
 
 mod api;
 mod checks;
@@ -135,7 +135,7 @@ fn run(arguments: &[String]) -> Result<()> {
         [part] if part == "etcd" => etcd::run(&binary, ""),
         [part, phase] if part == "etcd" => etcd::run(&binary, phase),
         _ => bail!(
-            "usage: bench [--binary FILE] [api [one|three|large|crds] | cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | why | limit | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
+            "usage: bench [--binary FILE] [api [one|three|large|crds] | cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | kubelet | events | churn MINUTES | why | limit | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
         ),
     }
 }
