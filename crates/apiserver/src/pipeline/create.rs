@@ -97,6 +97,11 @@ async fn store(call: &Call, mut object: Draft, dry_run: bool) -> Result<Option<E
     let name = object.meta().name.clone().unwrap_or_default();
     init_meta(object.meta_mut(), call.info().has_generation);
     let passed = stages::check(call, Step::new(Operation::Create, &name, dry_run), &mut object, None).await?;
+    // Upstream checks this in its storage layer: after validation and admission, and not for a dry run, an update or an apply.
+    let version = object.meta_mut().resource_version.take().and_then(|version| version.parse::<u64>().ok());
+    if version.is_some_and(|version| version > 0) && call.verb == "create" && !dry_run {
+        return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
+    }
     let value = write::encode(call, object.object(), object.owners()).await?;
     limits::check_readable(&value, Bytes::new)?;
     let has_prefix = !is_empty(&object.meta().generate_name);
@@ -135,11 +140,6 @@ async fn taken(call: &Call, name: &str, has_prefix: bool) -> StatusError {
 /// Puts the object into the request's namespace and checks that it says nothing else.
 fn place(call: &Call, object: &mut dyn Object) -> Result<(), StatusError> {
     let meta = object.meta_mut();
-    // Upstream's store minds only a version that can be one, and neither a dry run nor an update or apply that creates brings one there.
-    let is_versioned = meta.resource_version.take().is_some_and(|version| version.parse::<u64>().is_ok_and(|version| version > 0));
-    if is_versioned && call.verb == "create" && !call.is_dry_run()? {
-        return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
-    }
     check_namespace(call, &mut meta.namespace)?;
     if let Some(name) = &call.path.name {
         // Only apply and updates that create come here with a name.

@@ -166,6 +166,9 @@ async fn serve(
         return Ok(refusal);
     }
     audited::authorize(core, &attributes, record).await?;
+    if asked.path.is_none() {
+        time_limit(core, &asked.query)?;
+    }
     let Asked { path: Some(path), query, verb: Cow::Borrowed(verb) } = asked else {
         if parts.uri.path() == rotation::PATH {
             return secrets_encryption::serve(core, &parts.method).boxed().await;
@@ -219,7 +222,7 @@ async fn serve(
         let answer = watch::watch(&call, websocket).boxed().await;
         return Ok(warned(&call, seen, answer));
     }
-    let limit = time_limit(&call)?;
+    let limit = time_limit(core, &call.query)?;
     let _count = core.metrics.count_inflight(verb);
     let answered = tokio::time::timeout(limit, dispatch(&mut call, body)).await;
     seen.is_ended = answered.is_err();
@@ -334,9 +337,9 @@ fn fits_scope(resource: &Resource, path: &route::Path, verb: &str) -> bool {
 }
 
 /// What the client asks for by `timeout=30s`, but never more than --request-timeout (apiserver/pkg/endpoints/filters/request_deadline.go).
-fn time_limit(call: &Call) -> Result<Duration, StatusError> {
-    let longest = Some(call.core.options.request_timeout).filter(|limit| !limit.is_zero()).unwrap_or(Duration::MAX);
-    let Some(text) = call.query.text("timeout") else { return Ok(longest) };
+fn time_limit(core: &Core, query: &Query) -> Result<Duration, StatusError> {
+    let longest = Some(core.options.request_timeout).filter(|limit| !limit.is_zero()).unwrap_or(Duration::MAX);
+    let Some(text) = query.text("timeout") else { return Ok(longest) };
     let asked = base::duration::parse(text)
         .map_err(|reason| StatusError::bad_request(format!("invalid timeout specified in the request URL, parse error: {reason}")))?;
     Ok(if asked.is_zero() { longest } else { asked.min(longest) })

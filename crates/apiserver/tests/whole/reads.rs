@@ -212,6 +212,7 @@ async fn a_client_says_how_long_it_waits() {
     let (code, refused) = server.json(&format!("{MAPS}?timeout=soon")).await;
     assert_eq!(code, 400);
     assert!(refused["message"].as_str().unwrap().starts_with("invalid timeout specified in the request URL"), "{refused}");
+    assert_eq!(server.json("/version?timeout=soon").await.0, 400);
     assert_eq!(server.json(&format!("{MAPS}?timeout=32s")).await.0, 200);
     // Nothing is there yet at that revision: the server waits for it, but not longer than the client.
     tokio::time::pause();

@@ -114,6 +114,17 @@ fn map(name: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "a"}}, "data": {"a": "b"}})
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_precedes_the_resource_version_check_of_a_create() {
+    let server = server().await;
+    let (hook, _) = hook(|_, request| json!({"allowed": request["name"] == "allowed"})).await;
+    server.register(VALIDATING, "names", &hook, json!({})).await;
+    for (name, expected) in [("denied", "denied the request"), ("allowed", "resourceVersion should not be set")] {
+        let (_, status) = server.post(MAPS, json!({"metadata": {"name": name, "resourceVersion": "7"}})).await;
+        assert!(status["message"].as_str().unwrap().contains(expected), "{status}");
+    }
+}
+
 /// The webhook runs between the eviction's budget check and its deletion.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_that_becomes_ready_during_its_eviction_is_protected_by_its_budget() {
