@@ -43,7 +43,13 @@ pub fn claim_to_own(claim: &mut Value) {
 }
 
 pub fn claim_to_stored(claim: &mut Value) {
-    REQUESTS.iter().for_each(|at| items(claim, at).for_each(|request| fold(request, &OF_REQUEST, "exactly")));
+    for at in REQUESTS {
+        for request in items(claim, at) {
+            // Go clients send zero values, such as an empty deviceClassName beside firstAvailable.
+            request.retain(|name, value| name == "name" || !(value.is_null() || *value == "" || *value == 0));
+            fold(request, &OF_REQUEST, "exactly");
+        }
+    }
 }
 
 #[cfg(test)]
@@ -70,6 +76,9 @@ mod tests {
         let template = |request: Value| json!({"spec": claim(request)});
         check(claim_to_own, claim_to_stored, template(new), template(old));
         let either = json!({"name": "a", "firstAvailable": [{"name": "b"}]});
-        check(claim_to_own, claim_to_stored, claim(either.clone()), claim(either));
+        check(claim_to_own, claim_to_stored, claim(either.clone()), claim(either.clone()));
+        let mut from_go = claim(json!({"name": "a", "deviceClassName": "", "count": 0, "firstAvailable": [{"name": "b"}]}));
+        claim_to_stored(&mut from_go);
+        assert_eq!(from_go, claim(either));
     }
 }
