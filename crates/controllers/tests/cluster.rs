@@ -934,3 +934,20 @@ async fn a_claim_says_which_pod_it_waits_for() {
     cluster.create::<Pod>(json!({"metadata": {"name": "user"}, "spec": mount})).await;
     cluster.told("WaitForPodScheduled", "persistentvolume-controller").await;
 }
+
+/// The collector does not watch Events, so this owner is like one whose whole life fell into a gap of its watch.
+#[tokio::test(start_paused = true)]
+async fn dependents_of_an_unobserved_owner_are_collected() {
+    use api::core::v1::Event;
+    let cluster = cluster().await;
+    let owner = cluster.create::<Event>(json!({"metadata": {"name": "owner"}, "involvedObject": {"namespace": "default"}})).await;
+    let owners = json!([{"apiVersion": "v1", "kind": "Event", "name": "owner", "uid": owner.uid()}]);
+    cluster.create::<ConfigMap>(json!({"metadata": {"name": "dependent", "ownerReferences": owners}})).await;
+    let survives = async || {
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        cluster.api::<ConfigMap>().get_opt("dependent").await.expect("a response").is_some()
+    };
+    assert!(survives().await);
+    cluster.api::<Event>().delete("owner", &DeleteParams::default()).await.expect("the owner exists");
+    assert!(!survives().await);
+}

@@ -5,6 +5,7 @@ mod monitors;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use base::Tasks;
@@ -17,6 +18,9 @@ use self::monitors::Monitors;
 use crate::common::discovery::Metadata;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+
+/// How often an owner is read that no watch has delivered. If a relist skips its whole life, no event reports its deletion.
+const UNOBSERVED_OWNER_PERIOD: Duration = Duration::from_secs(30);
 
 impl fmt::Display for Look {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -232,6 +236,7 @@ impl Controller for GarbageCollector {
             Look::Delete(uid) => self.delete(*uid, &self.monitors.queue()).await?,
             Look::Orphan(uid) => self.orphan(*uid).await?,
         }
-        Ok(Next::Done)
+        let is_unobserved = matches!(key, Look::Delete(uid) if self.monitors.node(*uid).is_some_and(|node| node.is_virtual));
+        Ok(if is_unobserved { Next::After(UNOBSERVED_OWNER_PERIOD) } else { Next::Done })
     }
 }
