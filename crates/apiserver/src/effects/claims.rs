@@ -27,22 +27,29 @@ const MOST: usize = 100;
 pub struct Claims {
     taken: Vec<(Bytes, Bytes)>,
     given_up: Vec<Bytes>,
+    /// A key that must still have this revision.
+    unchanged: Option<(Bytes, i64)>,
 }
 
 impl Claims {
     pub fn new(service: &Service, taken: &Numbers, given_up: &Numbers) -> Self {
         let place = (service.metadata.namespace.as_deref().unwrap_or_default(), service.metadata.name.as_deref().unwrap_or_default());
         let taken = keys(taken).take(MOST).map(|(key, claim)| (key.into(), claim.value(place))).collect();
-        Self { taken, given_up: keys(given_up).take(MOST / 4).map(|(key, _)| key.into()).collect() }
+        Self { taken, given_up: keys(given_up).take(MOST / 4).map(|(key, _)| key.into()).collect(), unchanged: None }
     }
 
     /// Of a Service that goes.
     pub fn given_up(service: &Service) -> Self {
-        Self { taken: Vec::new(), given_up: keys(&Numbers::of(service)).take(MOST).map(|(key, _)| key.into()).collect() }
+        Self { taken: Vec::new(), given_up: keys(&Numbers::of(service)).take(MOST).map(|(key, _)| key.into()).collect(), unchanged: None }
     }
 
-    pub fn takes_any(&self) -> bool {
-        !self.taken.is_empty()
+    /// Claims nothing, but makes the write depend on another key.
+    pub fn while_unchanged(key: Bytes, revision: i64) -> Self {
+        Self { unchanged: Some((key, revision)), ..Self::default() }
+    }
+
+    pub fn can_conflict(&self) -> bool {
+        !self.taken.is_empty() || self.unchanged.is_some()
     }
 
     /// Nobody else has what is taken.
@@ -51,6 +58,7 @@ impl Claims {
             .iter()
             .filter(|_| !base::simulation::injected_bug("allocation-not-compared"))
             .map(|(key, _)| Compare::mod_revision(key.clone(), 0))
+            .chain(self.unchanged.iter().map(|(key, revision)| Compare::mod_revision(key.clone(), *revision)))
     }
 
     pub fn operations(&self) -> impl Iterator<Item = Op> {

@@ -4,6 +4,7 @@ use api::StatusError;
 use api::meta::v1::ObjectMeta;
 use bytes::Bytes;
 use http::Response;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kinds::Object;
 use rand::Rng;
 
@@ -13,7 +14,7 @@ use super::write::{self, Ownership, Put};
 use super::{body, get, limits};
 use crate::admission::{Draft, Operation};
 use crate::cache::Entry;
-use crate::effects::Effects;
+use crate::effects::{Claims, Effects};
 use crate::transport::body::Body;
 
 /// Upstream: maxNameLength, randomLength and the alphabet in apiserver/pkg/storage/names and apimachinery/pkg/util/rand.
@@ -113,7 +114,11 @@ async fn store(call: &Call, mut object: Draft, dry_run: bool) -> Result<Option<E
             None => write::unwritten(call, &name, value, 0).map(Some),
         };
     }
-    match write::put(call, &name, value, 0, &passed.claims()).await? {
+    let put = match call.resource.row {
+        kinds::RowRef::Defined(_) => put_while_defined(call, &name, value).await?,
+        kinds::RowRef::BuiltIn(_) => write::put(call, &name, value, 0, &passed.claims()).await?,
+    };
+    match put {
         Put::Stored(entry) => {
             passed.commit();
             Ok(Some(entry))
@@ -125,6 +130,25 @@ async fn store(call: &Call, mut object: Draft, dry_run: bool) -> Result<Option<E
             Ok(None)
         }
     }
+}
+
+/// Stores a custom resource only if its CRD is not being deleted at that revision. Otherwise a slow create could land after the CRD's
+/// cleanup, stay in the datastore unseen, and reappear with the next CRD of that name.
+async fn put_while_defined(call: &Call, name: &str, value: Bytes) -> Result<Put, StatusError> {
+    let definitions = call.core.objects.collection::<CustomResourceDefinition>();
+    let definitions = definitions.ok_or_else(|| StatusError::internal("CustomResourceDefinitions are not served"))?;
+    let (group, plural) = (call.info().group, call.info().resource);
+    let crd_name = format!("{plural}.{group}");
+    for _ in 0..CLAIM_ATTEMPTS {
+        let crd = definitions.get(&crd_name).filter(|crd| !crd.is_being_deleted());
+        let crd = crd.ok_or_else(|| StatusError::forbidden(group, plural, name, ENDING))?;
+        let condition = Claims::while_unchanged(format!("{}{crd_name}", definitions.prefix).into(), crd.revision);
+        match write::put(call, name, value.clone(), 0, &condition).await? {
+            Put::Claimed => call.source()?.reach_newest().await?,
+            put => return Ok(put),
+        }
+    }
+    Err(StatusError::new(api::Reason::TooManyRequests, format!("CustomResourceDefinition {crd_name} keeps changing")).with_retry_after(1))
 }
 
 /// Clients tell these cases apart by their words (upstream: rest.CheckGeneratedNameError and Store.create).

@@ -98,7 +98,7 @@ async fn put_exactly(call: &Call, name: &str, value: Bytes, expected: i64, claim
     let mut txn = Txn { compare: vec![Compare::mod_revision(key.clone(), expected)], success: vec![Op::Put(put)], failure: Vec::new() };
     txn.compare.extend(claims.compares());
     txn.success.extend(claims.operations());
-    if claims.takes_any() {
+    if claims.can_conflict() {
         txn.failure.push(Op::Range(RangeRequest::new(KeyRange::one(key))));
     }
     let done = storage.txn(txn).await.map_err(|e| store_error(&e))?;

@@ -125,6 +125,25 @@ async fn a_denial_precedes_the_resource_version_check_of_a_create() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_create_that_is_overtaken_by_the_deletion_of_its_crd_is_refused() {
+    use crate::server::{DEFINITIONS, THINGS};
+    let server = Arc::new(server().await);
+    server.0.define_things(json!({"type": "string"})).await;
+    let rival = Arc::downgrade(&server);
+    let (hook, _) = hook(move |_, _| {
+        let delete = async { rival.upgrade().unwrap().delete(&format!("{DEFINITIONS}/things.example.com")).await };
+        assert_eq!(tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(delete)).0, 200);
+        json!({"allowed": true})
+    })
+    .await;
+    let rules = json!([{"operations": ["CREATE"], "apiGroups": ["example.com"], "apiVersions": ["v1"], "resources": ["things"]}]);
+    server.register(VALIDATING, "rival", &hook, json!({"rules": rules})).await;
+
+    let (code, status) = server.post(THINGS, json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}})).await;
+    assert_eq!(code, 403, "{status}");
+}
+
 /// The webhook runs between the eviction's budget check and its deletion.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_that_becomes_ready_during_its_eviction_is_protected_by_its_budget() {
