@@ -24,6 +24,8 @@ pub const RUNS_FOR: &str = "hollow.oxikube.io/runs-for";
 pub const EXIT_CODE: &str = "hollow.oxikube.io/exit-code";
 /// Containers of pods that are not always restarted are expected to end.
 const TASK: Duration = Duration::from_secs(1);
+/// Delays are computed from the wall clock, which may be corrected meanwhile.
+const MAX_DELAY: Duration = Duration::from_secs(60);
 const RUNTIME: &str = "hollow";
 
 /// What a look at a pod comes to.
@@ -70,7 +72,7 @@ pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, now: Timestamp) -> Option<Lo
         status = machine.status(None, &view, true);
     }
     let again = [machine.again, left].into_iter().flatten().min().filter(|_| !is_terminal_phase(status.phase.as_deref()));
-    Some(Look { status, events: machine.events, again })
+    Some(Look { status, events: machine.events, again: again.map(|delay| delay.min(MAX_DELAY)) })
 }
 
 /// The final status of a pod that its node does not admit.
@@ -385,6 +387,14 @@ mod tests {
             100,
             &[("Running", true, 0), ("Failed", false, 0)],
         );
+    }
+
+    #[test]
+    fn a_clock_that_is_briefly_wrong_does_not_stall_a_pod() {
+        let pod = json!({ "metadata": { "uid": "u" }, "spec": { "containers": [{ "name": "c" }], "restartPolicy": "Never" } });
+        let (mut pod, at): (Pod, _) = (serde_json::from_value(pod).unwrap(), |second| Timestamp::from_second(second).unwrap());
+        pod.status = look(&pod, "n", "p", at(1_000_000)).map(|look| look.status);
+        assert_eq!(look(&pod, "n", "p", at(990_000)).unwrap().again, Some(MAX_DELAY));
     }
 
     #[test]
