@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use api::core::v1::{Node, Service};
-use api::discovery::v1::EndpointSlice;
+use api::discovery::v1::{EndpointConditions, EndpointSlice};
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue, key_of};
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
@@ -43,6 +43,11 @@ fn is_former(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() != Some("LoadBalancer"))
 }
 
+/// Terminating endpoints count: without its address, a node would refuse the clients that they still serve.
+fn is_serving(conditions: &EndpointConditions) -> bool {
+    conditions.ready != Some(false) || conditions.serving == Some(true)
+}
+
 fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
     let name = slice.metadata.labels.as_ref()?.get(SERVICE_OF_SLICE)?;
     Some(ObjectKey::new(slice.metadata.namespace.clone()?, name.clone()))
@@ -58,12 +63,12 @@ impl ServiceLb {
         Self { services, nodes: context.informer(), slices, client, recorder, told: Mutex::default() }
     }
 
-    /// The nodes that have ready endpoints of a Service.
+    /// The nodes that have serving endpoints of a Service.
     fn with_endpoints(&self, key: &ObjectKey) -> BTreeSet<String> {
         let slices = self.slices.by_index(BY_SERVICE, &key.to_string());
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-        let ready = endpoints.filter(|endpoint| endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false));
-        ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
+        let serving = endpoints.filter(|endpoint| endpoint.conditions.as_ref().is_none_or(is_serving));
+        serving.filter_map(|endpoint| endpoint.node_name.clone()).collect()
     }
 
     async fn set(&self, service: &Service, addresses: &[IpAddr]) -> Result<()> {
@@ -152,5 +157,16 @@ impl Controller for ServiceLb {
             self.set(&service, &[]).await?;
         }
         Ok(Next::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminating_endpoint_keeps_its_node_while_it_serves() {
+        let terminating = |serving| EndpointConditions { ready: Some(false), serving: Some(serving), terminating: Some(true) };
+        assert!(is_serving(&terminating(true)) && !is_serving(&terminating(false)));
     }
 }
