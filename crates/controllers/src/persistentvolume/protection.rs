@@ -60,7 +60,7 @@ fn is_shut_down(pod: &KnownPod) -> bool {
 /// deletion in the foreground waits for them.
 fn holds(pod: &KnownPod, claim: &PersistentVolumeClaim) -> bool {
     let is_meant = |(name, is_ephemeral): (String, bool)| {
-        claim.metadata.name.as_ref() == Some(&name) && (!is_ephemeral || (is_owned_by(claim, &pod.metadata) && !is_shut_down(pod)))
+        claim.metadata.name.as_ref() == Some(&name) && if is_owned_by(claim, &pod.metadata) { !is_shut_down(pod) } else { !is_ephemeral }
     };
     pod.node_name().is_some() && pod.claims().any(is_meant)
 }
@@ -356,5 +356,8 @@ mod tests {
         check("p-own", "u", Some(0), false);
         check("p-own", "stranger", None, false);
         check("shared", "stranger", Some(0), true);
+        // A StatefulSet with `whenScaled: Delete` makes a pod the owner of an ordinary claim.
+        check("shared", "u", Some(30), true);
+        check("shared", "u", Some(0), false);
     }
 }
