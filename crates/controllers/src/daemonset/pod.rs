@@ -104,5 +104,7 @@ pub fn hash_of(revision: &ControllerRevision) -> &str {
 /// Either label suffices (`IsPodUpdated`): the hash of an unchanged template differs between Kubernetes releases, its generation does not.
 pub fn is_updated(pod: &KnownPod, set: &DaemonSet, hash: &str) -> bool {
     let has = |key: &str, value: &str| pod.metadata.labels.as_ref().and_then(|labels| labels.get(key)).is_some_and(|known| known == value);
-    has(REVISION_HASH, hash) || template_generation(set).is_some_and(|generation| has(GENERATION_LABEL, generation))
+    // A pod that was adopted from a deleted DaemonSet has that one's generation, which may be equal by chance.
+    let is_adopted = pod.metadata.creation_timestamp < set.metadata.creation_timestamp;
+    has(REVISION_HASH, hash) || (!is_adopted && template_generation(set).is_some_and(|generation| has(GENERATION_LABEL, generation)))
 }

@@ -148,3 +148,14 @@ fn a_pod_is_current_by_its_hash_or_its_template_generation() {
         assert_eq!(plan(&given, base::clock::now()).delete.is_empty(), is_kept, "{generation:?} {hash}");
     }
 }
+
+#[test]
+fn the_template_generation_of_an_adopted_pod_does_not_count() {
+    let annotations = json!({"deprecated.daemonset.template.generation": "2"});
+    let set = json!({"metadata": {"creationTimestamp": "2026-01-02T00:00:00Z", "annotations": annotations}});
+    let set = serde_json::from_value(set).unwrap();
+    for (created, expected) in [("2026-01-01T00:00:00Z", false), ("2026-01-02T00:00:00Z", true)] {
+        let pod = json!({"metadata": {"creationTimestamp": created, "labels": {"pod-template-generation": "2"}}});
+        assert_eq!(super::pod::is_updated(&serde_json::from_value(pod).unwrap(), &set, "hash"), expected, "{created}");
+    }
+}
