@@ -1,6 +1,6 @@
 # The commands of the project. `make up` and `make test` are all that a newcomer needs.
 
-# dev: quicker to build, with overflow checks and debug assertions; for tests.
+# dev: quicker to build, with overflow checks and debug assertions; for tests. optimized: slower to build, faster to run; for packages.
 PROFILE ?= release
 # TARGET: a Rust target to cross-compile for. PREBUILT: a binary to use instead of compiling. Neither is read from the environment.
 TARGET =
@@ -75,13 +75,14 @@ uninstall:
 	@sudo=$(SUDO_IF_NEEDED); cd "$(ROOT)" && $$sudo rm -rf bin/oxikube bin/kubectl-why share/doc/oxikube share/man/man1/oxikube.1.gz share/man/man1/oxikube-*.1.gz \
 	  share/bash-completion/completions/oxikube share/zsh/site-functions/_oxikube share/fish/vendor_completions.d/oxikube.fish
 
+dist arm64-test: PROFILE = optimized
 dist: build
 	@scripts/deps $(filter deb rpm image,$(FORMATS))
 	scripts/dist "$(BINARY)" "$(DIST)" $(FORMATS)
 
 arm64-test: TARGET = $(ARM64)
 arm64-test:
-	@$(MAKE) build TARGET=$(TARGET)
+	@$(MAKE) build TARGET=$(TARGET) PROFILE=$(PROFILE)
 	@scripts/deps arm64
 	scripts/arm64-test "$(BINARY)"
 

@@ -23,7 +23,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make dist
       - name: Check that the tag is the version
-        run: test "$(target/release/oxikube --version)" = "oxikube ${GITHUB_REF_NAME#v}"
+        run: test "$(target/optimized/oxikube --version)" = "oxikube ${GITHUB_REF_NAME#v}"
       - run: rustup target add aarch64-unknown-linux-gnu
       - run: make dist TARGET=aarch64-unknown-linux-gnu
       - run: make arm64-test
