@@ -44,6 +44,8 @@ pub fn is_complete(workload: &Object, objects: &Objects) -> bool {
         && counters.iter().all(|counter| number(&workload.status[counter]) == desired)
         && workload.status["observedGeneration"] == workload.meta.generation
         && (workload.kind != "Deployment" || requested(workload, objects) == desired)
+        // A scale-down that was reverted may still be deleting pods.
+        && objects.descendants("ReplicaSet", workload).iter().all(|set| set.status["observedGeneration"] == set.meta.generation)
 }
 
 fn requested(deployment: &Object, objects: &Objects) -> i64 {
