@@ -941,7 +941,7 @@ async fn dependents_of_an_unobserved_owner_are_collected() {
     use api::core::v1::Event;
     let cluster = cluster().await;
     let owner = cluster.create::<Event>(json!({"metadata": {"name": "owner"}, "involvedObject": {"namespace": "default"}})).await;
-    let owners = json!([{"apiVersion": "v1", "kind": "Event", "name": "owner", "uid": owner.uid()}]);
+    let owners = json!([{"apiVersion": "events.k8s.io/v1", "kind": "Event", "name": "owner", "uid": owner.uid()}]);
     cluster.create::<ConfigMap>(json!({"metadata": {"name": "dependent", "ownerReferences": owners}})).await;
     let survives = async || {
         tokio::time::sleep(Duration::from_secs(40)).await;
