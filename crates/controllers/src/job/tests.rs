@@ -408,3 +408,13 @@ async fn a_pod_that_is_gone_but_still_cached_stays_uncounted() {
     let (tracked, failure) = controller.release(&client::ObjectKey::new("n", "job"), &pods, &pods).await;
     assert!(tracked.contains("u") && failure.is_none());
 }
+
+#[test]
+fn a_pod_that_is_recorded_as_failed_does_not_also_succeed() {
+    let mut job = Cluster::new(json!({"completions": 1})).job;
+    job.status = serde_json::from_value(json!({"uncountedTerminatedPods": {"failed": ["p"]}})).unwrap();
+    let pod = json!({"metadata": {"uid": "p", "finalizers": ["batch.kubernetes.io/job-tracking"]}, "status": {"phase": "Succeeded"}});
+    let pods = vec![Arc::new(serde_json::from_value(pod).unwrap())];
+    let view = View::new(&job, job.spec.as_ref().unwrap(), &pods, Backoff::default());
+    assert_eq!((view.succeeded, view.failed), (0, 1));
+}

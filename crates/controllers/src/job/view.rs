@@ -54,7 +54,8 @@ impl<'a> View<'a> {
             let is_new = |pod: &&Arc<KnownPod>| view.is_tracked(pod) && !contains_uid(before, pod) && test(pod);
             pods.iter().filter(is_new).cloned().collect()
         };
-        let succeeded = new(done_before, &|pod| pods::phase(pod) == "Succeeded");
+        // A deleted pod is recorded as failed at once, and may still exit with 0 afterwards.
+        let succeeded = new(done_before, &|pod| pods::phase(pod) == "Succeeded" && !contains_uid(failed_before, pod));
         let failed = new(failed_before, &|pod| view.is_failed(pod));
         let counting = failed.iter().filter(|pod| view.judge(pod) != Verdict::Ignore).count();
         view.succeeded = status.succeeded.unwrap_or(0).saturating_add(number(succeeded.len() + done_before.len()));
