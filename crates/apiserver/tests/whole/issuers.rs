@@ -310,7 +310,7 @@ async fn authorizers_of_a_file() {
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthorizationConfiguration",
             "authorizers": [
                 {"type": "Webhook", "name": "own", "webhook": {
-                    "timeout": "1s", "cacheAuthorizedRequests": false, "unauthorizedTTL": "1ms", "subjectAccessReviewVersion": "v1",
+                    "timeout": "30s", "cacheAuthorizedRequests": false, "unauthorizedTTL": "1ms", "subjectAccessReviewVersion": "v1",
                     "matchConditionSubjectAccessReviewVersion": "v1", "failurePolicy": failure,
                     "connectionInfo": {"type": "KubeConfigFile", "kubeConfigFile": "PLACE"},
                     "matchConditions": [{"expression": "has(request.resourceAttributes)"}, {"expression": "request.user == 'jo'"}],

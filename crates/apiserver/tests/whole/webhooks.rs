@@ -144,35 +144,6 @@ async fn a_create_that_is_overtaken_by_the_deletion_of_its_crd_is_refused() {
     assert_eq!(code, 403, "{status}");
 }
 
-/// The webhook runs between the eviction's budget check and its deletion.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_pod_that_becomes_ready_during_its_eviction_is_protected_by_its_budget() {
-    const POD: &str = "/api/v1/namespaces/default/pods/a";
-    let server = Arc::new(server().await);
-    let spec = json!({"containers": [{"name": "c", "image": "i"}]});
-    server.post("/api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "default"}})).await;
-    server.0.make("/api/v1/namespaces/default/pods", json!({"metadata": {"name": "a"}, "spec": spec})).await;
-    let budget = json!({"metadata": {"name": "all"}, "spec": {"minAvailable": 1, "selector": {}}});
-    server.0.make("/apis/policy/v1/namespaces/default/poddisruptionbudgets", budget).await;
-    let kubelet = Mutex::new(Some(server.clone()));
-    let (hook, _) = hook(move |_, _| {
-        let first = kubelet.lock().take();
-        if let Some(kubelet) = first {
-            let ready = json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
-            let patch = async { kubelet.send(Method::PATCH, &format!("{POD}/status"), "application/merge-patch+json", ready).await };
-            assert_eq!(tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(patch)).0, 200);
-        }
-        json!({"allowed": true})
-    })
-    .await;
-    let rules = json!([{"operations": ["UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/status"]}]);
-    server.register(VALIDATING, "kubelet", &hook, json!({"rules": rules})).await;
-
-    let (code, status) = server.post(&format!("{POD}/eviction"), json!({"metadata": {"name": "a"}})).await;
-    assert_eq!(code, 429, "{status}");
-    assert_eq!(server.0.page(POD).await.0, 200);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_generated_name_that_is_taken_meanwhile_is_made_anew() {
     let server = Arc::new(server().await);

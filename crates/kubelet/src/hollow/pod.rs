@@ -391,7 +391,8 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_briefly_wrong_does_not_stall_a_pod() {
-        let pod = json!({ "metadata": { "uid": "u" }, "spec": { "containers": [{ "name": "c" }], "restartPolicy": "Never" } });
+        let pod =
+            json!({ "metadata": { "uid": "u" }, "spec": { "containers": [{ "name": "c", "image": "i" }], "restartPolicy": "Never" } });
         let (mut pod, at): (Pod, _) = (serde_json::from_value(pod).unwrap(), |second| Timestamp::from_second(second).unwrap());
         pod.status = look(&pod, "n", "p", at(1_000_000)).map(|look| look.status);
         assert_eq!(look(&pod, "n", "p", at(990_000)).unwrap().again, Some(MAX_DELAY));

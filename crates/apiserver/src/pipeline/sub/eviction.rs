@@ -61,7 +61,9 @@ async fn evict(call: &Call, name: &str, mut options: DeleteOptions, dry: bool) -
     // Who asks for one version of the pod would not get it after a change.
     let marks = !dry && is_same_pod && preconditions.resource_version.is_none();
     if marks {
-        let marked = update_status(call, ("", "v1", "pods"), name, dry, &mut |_, current| targeted(current, pod), Ownership::Keep).await;
+        let marked =
+            update_status(call, ("", "v1", "pods"), name, dry, &mut |_, current| targeted(current.object.get(), pod), Ownership::Keep)
+                .await;
         let revision = match marked {
             Err(error) if error.is(Reason::Conflict) => return Ok(Attempt::PodChanged(error)),
             marked => marked?,
@@ -161,9 +163,9 @@ async fn update_status(
 }
 
 /// Says on the pod why it goes, for controllers that judge failures (KEP-3329).
-fn targeted(current: &Current, checked: &Pod) -> Result<Box<dyn kinds::Object>, StatusError> {
+fn targeted(current: Option<&Pod>, checked: &Pod) -> Result<Box<dyn kinds::Object>, StatusError> {
     const KIND: &str = "DisruptionTarget";
-    let mut pod = current.object.get::<Pod>().cloned().ok_or_else(|| StatusError::internal("not a Pod"))?;
+    let mut pod = current.cloned().ok_or_else(|| StatusError::internal("not a Pod"))?;
     if pod.metadata.uid != checked.metadata.uid || (is_ready(&pod) && !is_ready(checked)) {
         return Err(StatusError::new(Reason::Conflict, "the pod changed while its disruption budget was checked"));
     }
@@ -233,6 +235,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_budget_is_checked_again_if_the_pod_became_ready_or_was_replaced() {
+        let pod = |uid: &str, ready: &str| -> Pod {
+            serde_json::from_value(json!({"metadata": {"uid": uid}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}))
+                .unwrap()
+        };
+        let conflicts = |current: Pod| targeted(Some(&current), &pod("a", "False")).is_err_and(|error| error.is(Reason::Conflict));
+        assert_eq!([pod("a", "False"), pod("a", "True"), pod("b", "False")].map(conflicts), [false, true, true]);
+    }
 
     #[test]
     fn pods_that_do_not_work_may_go() {
