@@ -15,8 +15,8 @@ use crate::scenario::{Random, Scenario};
 use crate::workload::{User, Workload};
 use crate::world::{now, world};
 
-/// Longer than a work queue's maximum retry delay of 1,000 seconds.
-const CONVERGENCE_LIMIT: Duration = Duration::from_secs(20 * 60);
+/// Longer than a work queue's maximum retry delay of 1,000 seconds, followed by a quota's resync after 300.
+const CONVERGENCE_LIMIT: Duration = Duration::from_secs(25 * 60);
 const NO_REQUESTS_FOR: Duration = Duration::from_secs(35);
 
 #[derive(Default, Deserialize, Serialize)]
