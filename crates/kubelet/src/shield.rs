@@ -3,7 +3,7 @@
 //! Dropping a gRPC call cancels it in the server: containerd then leaks `runc init`, and a driver's late success races with the teardown.
 //! Image pulls, hooks, grace periods and waits for volumes are not shielded, because they may take arbitrarily long.
 
-use tokio::sync::OwnedRwLockReadGuard;
+use tokio::sync::{OwnedRwLockReadGuard, watch};
 
 use crate::locks::NamedLocks;
 
@@ -20,6 +20,12 @@ impl Shields {
     /// Resolves at a point where the pod's worker can be cancelled.
     pub async fn lowered(&self, pod_uid: &str) {
         drop(self.0.lock(pod_uid).await);
+    }
+
+    /// Resolves once `signal` has changed and the worker can be cancelled. The change stays unseen, because the step may complete first.
+    pub async fn interrupted(&self, pod_uid: &str, signal: &watch::Receiver<u64>) {
+        drop(signal.clone().changed().await);
+        self.lowered(pod_uid).await;
     }
 
     pub async fn all_lowered(&self) {
@@ -55,5 +61,19 @@ mod tests {
             () = cancelled => {}
         }
         assert_eq!(log, ["start", "end"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deletion_during_the_last_operation_of_a_step_is_not_lost() {
+        let (shields, (deletions, signal)) = (Shields::default(), watch::channel(0));
+        let step = async {
+            let _shield = shields.raise("pod").await;
+            deletions.send_replace(1);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        };
+        tokio::select! {
+            () = step => assert!(signal.has_changed().unwrap()),
+            () = shields.interrupted("pod", &signal) => panic!("the shielded step was cancelled"),
+        }
     }
 }

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::core::v1::Pod;
-use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
@@ -295,7 +294,7 @@ impl Worker {
             let hurried = !matches!(self.phase, Phase::Terminated);
             let next = tokio::select! {
                 next = self.step() => next,
-                () = urgent.changed().then(|_| context.shields.lowered(&pod_uid)), if hurried => continue,
+                () = context.shields.interrupted(&pod_uid, &urgent), if hurried => continue,
             };
             self.context.cri.meters.operation(Work::PodSync, operation, start.elapsed());
             cause = match next {
