@@ -30,6 +30,8 @@ const BY_CLAIM: &str = "claim";
 const UNMOUNT: Duration = Duration::from_secs(360);
 /// How often a node looks again for a volume that another one has: mostly the end of its attachment is seen before.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
+/// How long an attacher may ignore an attachment before the pods get an event (upstream's csiTimeout).
+const ATTACH_TIMEOUT_SECONDS: i64 = 120;
 
 /// What is not to be said, or asked, twice.
 #[derive(Default)]
@@ -83,6 +85,20 @@ impl Memory {
 /// A value of `BY_CLAIM`.
 fn claim_key(namespace: Option<&str>, name: &str) -> String {
     format!("{}/{name}", namespace.unwrap_or_default())
+}
+
+fn is_pending(attachment: &VolumeAttachment) -> bool {
+    attachment.metadata.deletion_timestamp.is_none() && !attachment.status.as_ref().is_some_and(|status| status.attached)
+}
+
+fn attach_failure(attachment: &VolumeAttachment, now: jiff::Timestamp) -> Option<String> {
+    if let Some(error) = attachment.status.as_ref().and_then(|status| status.attach_error.as_ref()) {
+        return Some(error.message.clone().unwrap_or_default());
+    }
+    let age = now.as_second() - attachment.metadata.creation_timestamp.as_ref()?.0.as_second();
+    let (driver, volume) = (&attachment.spec.attacher, volume_of(attachment));
+    (is_pending(attachment) && age >= ATTACH_TIMEOUT_SECONDS)
+        .then(|| format!("timed out waiting for external-attacher of {driver} CSI driver to attach volume {volume}"))
 }
 
 pub struct AttachDetach {
@@ -167,13 +183,11 @@ impl AttachDetach {
 
     fn tell_of_failures(&self, wanted: &[Wanted], here: &[Arc<VolumeAttachment>]) {
         for attachment in here {
-            let error = attachment.status.as_ref().and_then(|status| status.attach_error.as_ref());
             let name = attachment.metadata.name.clone().unwrap_or_default();
-            let Some(error) = error else {
+            let Some(cause) = attach_failure(attachment, base::clock::now()) else {
                 self.memory.lock().failures.remove(&name);
                 continue;
             };
-            let cause = error.message.clone().unwrap_or_default();
             if self.memory.lock().failures.insert(name, cause.clone()).as_ref() != Some(&cause) {
                 let volume = volume_of(attachment);
                 let note = format!("AttachVolume.Attach failed for volume {volume:?} : {cause}");
@@ -263,6 +277,13 @@ impl Controller for AttachDetach {
                 users(&pods, &on, claim_key(claim.namespace.as_deref(), claim.name.as_deref().unwrap_or_default()));
             }
         });
+        let (on, nodes) = (queue.clone(), self.nodes.clone());
+        self.drivers.on_change(move |delta| {
+            let [old, new] = [delta.old(), delta.current()].map(|driver| driver.and_then(|driver| driver.spec.attach_required) != Some(false));
+            if old != new {
+                nodes.list().iter().filter_map(|node| node.metadata.name.clone()).for_each(|node| on.add(node));
+            }
+        });
         let (on, memory) = (queue.clone(), self.memory.clone());
         self.attachments.on_change(move |delta| {
             let attachment = delta.object();
@@ -313,7 +334,7 @@ impl Controller for AttachDetach {
         self.apply(&plan).await?;
         self.tell_of_taken(name, &wanted, &plan);
         self.tell_of_failures(&wanted, &here);
-        let again = (!plan.taken.is_empty()).then_some(LOOK_AGAIN);
+        let again = (!plan.taken.is_empty() || here.iter().any(|attachment| is_pending(attachment))).then_some(LOOK_AGAIN);
         Ok(again.into_iter().chain(unmount).min().into())
     }
 }
@@ -348,6 +369,17 @@ mod tests {
         memory.time(&here, &unneeded(&["b"]), at(6));
         memory.time(&here, &unneeded(&["a", "b"]), at(7));
         assert!(!memory.is_given_up(Some(&silent), "a", at(12)) && memory.is_given_up(Some(&silent), "a", at(13)));
+    }
+
+    #[test]
+    fn a_missing_attacher_is_reported_after_two_minutes() {
+        let failure = |attached: bool, age: i64| {
+            let attachment = json!({"metadata": {"creationTimestamp": "1970-01-01T00:00:00Z"}, "status": {"attached": attached},
+                "spec": {"attacher": "d", "nodeName": "n", "source": {"persistentVolumeName": "v"}}});
+            attach_failure(&serde_json::from_value(attachment).unwrap(), jiff::Timestamp::from_second(age).unwrap())
+        };
+        assert_eq!((failure(false, 119), failure(true, 120)), (None, None));
+        assert_eq!(failure(false, 120).unwrap(), "timed out waiting for external-attacher of d CSI driver to attach volume v");
     }
 
     #[test]

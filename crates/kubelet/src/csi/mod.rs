@@ -45,7 +45,8 @@ pub struct Csi {
     published: Mutex<Vec<(String, String, Record)>>,
     /// Calls about one volume come one after the other.
     locks: NamedLocks,
-    node_changed: watch::Sender<()>,
+    /// The Node or a CSIDriver has changed.
+    changes: watch::Sender<()>,
     /// The node's status has news that others wait for.
     pub news: Notify,
 }
@@ -63,13 +64,15 @@ impl Csi {
             published: Mutex::default(),
             states: Mutex::new(states),
             locks: NamedLocks::default(),
-            node_changed: watch::Sender::new(()),
+            changes: watch::Sender::new(()),
             news: Notify::new(),
         });
+        let changes = csi.changes.clone();
+        csi.objects.on_change(move |_| changes.send_replace(()));
         let told = Arc::downgrade(&csi);
         node.on_change(move |delta| {
             if let Some(csi) = told.upgrade() {
-                csi.node_changed.send_replace(());
+                csi.changes.send_replace(());
                 let [old, new] = [delta.old(), delta.current()].map(|node| node?.status.as_ref()?.capacity.as_ref());
                 if old != new {
                     csi.news.notify_one();

@@ -125,7 +125,9 @@ impl Mount<'_> {
             let _shield = self.context.shields.raise(uid(self.pod)).await;
             let (root, uid) = (self.context.settings.root_dir.clone(), uid(self.pod).to_owned());
             run_blocking(move || record.save(&root, &uid)).await.map_err(|error| error.to_string())?;
-            if !self.source.record.attachment.is_empty() && self.context.csi.in_use.lock().insert(name.clone()) {
+            if self.source.record.attachment.is_empty() {
+                self.release_unused_attachment(&name).await;
+            } else if self.context.csi.in_use.lock().insert(name.clone()) {
                 self.context.csi.news.notify_one();
             }
         }
@@ -155,6 +157,20 @@ impl Mount<'_> {
             volume_context: context,
         };
         self.call_publish(request).await
+    }
+
+    /// A pod may have waited for an attachment before the CSIDriver said that none is needed. A volume that may be mounted stays attached.
+    async fn release_unused_attachment(&self, name: &str) {
+        let csi = &self.context.csi;
+        let is_published = csi.states.lock().keys().any(|(_, volume)| *volume == self.source.record.name);
+        if !is_published && !super::unmount::may_exist(&self.staging).await && csi.in_use.lock().remove(name) {
+            csi.news.notify_one();
+        }
+    }
+
+    fn needs_attachment(&self) -> bool {
+        let driver = self.context.csi.objects.get(None, &self.source.record.driver);
+        self.source.needs_attachment(driver.as_ref().map(|driver| &driver.spec))
     }
 
     async fn call_publish(&self, request: NodePublishVolumeRequest) -> Result<(), String> {
@@ -195,9 +211,9 @@ impl Mount<'_> {
         if self.source.record.attachment.is_empty() {
             return Ok(HashMap::new());
         }
-        let mut changes = self.context.csi.node_changed.subscribe();
+        let mut changes = self.context.csi.changes.subscribe();
         let listed = async {
-            while !self.is_listed(name) {
+            while !self.is_listed(name) && self.needs_attachment() {
                 if changes.changed().await.is_err() {
                     break;
                 }
@@ -207,6 +223,9 @@ impl Mount<'_> {
             listed = tokio::time::timeout(ATTACH, listed) => listed,
             () = self.attach_limit_reached() => return Err(ATTACH_LIMIT.into()),
         };
+        if !self.needs_attachment() {
+            return Err(format!("CSIDriver {} no longer requires an attachment; retrying without one", self.source.record.driver));
+        }
         if listed.is_err() {
             return Err(format!("volume {name:?} is not attached to the node yet: timed out waiting for the condition"));
         }

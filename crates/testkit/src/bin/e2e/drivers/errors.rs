@@ -39,6 +39,7 @@ pub fn run(cluster: &Cluster) -> Result<()> {
         std::fs::remove_file(directory.join(file))?;
     }
     wait_detached(cluster)?;
+    attachment_no_longer_required(cluster)?;
     cluster.kubectl_with(&["delete", "-f", "-"], OBJECTS)?;
     cluster.kubectl(&["delete", "pv/e2e-folder"]).map(drop)
 }
@@ -52,6 +53,16 @@ fn attach_limit(cluster: &Cluster) -> Result<()> {
     cluster.wait_value(&["pod", "unattached"], "{.status.reason}", "VolumeAttachmentLimitExceeded", 90)?;
     cluster.kubectl(&["delete", "pod", "unattached"])?;
     wait_detached(cluster)
+}
+
+fn attachment_no_longer_required(cluster: &Cluster) -> Result<()> {
+    create(cluster, "waiting")?;
+    cluster.wait_value(&["volumeattachments"], "{.items[*].spec.attacher}", plugin::DRIVER, 90)?;
+    cluster.wait_value(&["node", "node-1"], "{.status.volumesInUse[*]}", &format!("kubernetes.io/csi/{}^folder-1", plugin::DRIVER), 90)?;
+    cluster.kubectl(&["delete", "csidriver", plugin::DRIVER])?;
+    cluster.apply(&OBJECTS.replace("fsGroupPolicy: File", "attachRequired: false"))?;
+    wait_detached(cluster)?;
+    cluster.kubectl(&["delete", "pod", "waiting", "--now", "--timeout=90s"]).map(drop)
 }
 
 fn create(cluster: &Cluster, name: &str) -> Result<()> {
