@@ -279,7 +279,8 @@ impl Controller for AttachDetach {
         });
         let (on, nodes) = (queue.clone(), self.nodes.clone());
         self.drivers.on_change(move |delta| {
-            let [old, new] = [delta.old(), delta.current()].map(|driver| driver.and_then(|driver| driver.spec.attach_required) != Some(false));
+            let [old, new] =
+                [delta.old(), delta.current()].map(|driver| driver.and_then(|driver| driver.spec.attach_required) != Some(false));
             if old != new {
                 nodes.list().iter().filter_map(|node| node.metadata.name.clone()).for_each(|node| on.add(node));
             }

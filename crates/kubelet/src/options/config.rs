@@ -121,6 +121,7 @@ pub struct KubeletConfiguration {
     pub provider_id: Option<String>,
     pub logging: Logging,
     pub enable_system_log_handler: bool,
+    pub enable_system_log_query: bool,
     #[serde(deserialize_with = "duration")]
     pub shutdown_grace_period: Duration,
     #[serde(deserialize_with = "duration")]

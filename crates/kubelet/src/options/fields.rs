@@ -191,7 +191,7 @@ pub const FIELDS: &[Field] = &[
     idle("logging.vmodule", "vmodule", Other, "", "the variable OXIKUBE_LOG sets the log level"),
     idle("logging.options", "", Other, "", LOG),
     acts("enableSystemLogHandler", "", Switch, "true"),
-    idle("enableSystemLogQuery", "", Switch, "false", "/logs shows files"),
+    acts("enableSystemLogQuery", "", Switch, "false"),
     acts("shutdownGracePeriod", "", Time, "0s"),
     acts("shutdownGracePeriodCriticalPods", "", Time, "0s"),
     acts("shutdownGracePeriodByPodPriority", "", Other, ""),

@@ -272,7 +272,7 @@ pub fn tail_text(path: &Path, lines: usize, bytes: usize) -> String {
 }
 
 /// A whole file as a body, for `/logs`.
-pub async fn whole(mut file: tokio::fs::File, out: mpsc::Sender<Bytes>) -> std::io::Result<()> {
+pub async fn whole(mut file: impl tokio::io::AsyncRead + Unpin, out: mpsc::Sender<Bytes>) -> std::io::Result<()> {
     loop {
         let mut chunk = Vec::with_capacity(CHUNK as usize);
         if (&mut file).take(CHUNK).read_to_end(&mut chunk).await? == 0 || out.send(chunk.into()).await.is_err() {

@@ -8,6 +8,7 @@ pub(crate) mod counters;
 pub mod images;
 pub mod logs;
 pub mod metrics;
+mod node_logs;
 pub mod routes;
 pub mod stats;
 pub mod streaming;

@@ -1,7 +1,7 @@
 //! Which path is answered by what.
 
 use std::future::Future;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::core::v1::Pod;
@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::answers::{self, Body, text};
 use super::counters::Groups;
 use super::logs::{self, LogOptions};
-use super::{attach, cadvisor, metrics, stats, streaming};
+use super::{attach, cadvisor, metrics, node_logs, stats, streaming};
 use crate::context::Context;
 use crate::node::info::system_info;
 use crate::pod::worker::Shared;
@@ -34,7 +34,7 @@ pub struct Routes {
 
 type Query = Vec<(String, String)>;
 
-fn parse_query(text: &str) -> Query {
+pub(super) fn parse_query(text: &str) -> Query {
     let decode = |part: &str| {
         let spaced = part.replace('+', " ");
         percent_decode(&spaced)
@@ -84,7 +84,9 @@ impl Routes {
             ["logs", ..] if !self.context.settings.config.enable_system_log_handler => {
                 text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.")
             }
-            ["logs", rest @ ..] if get => host_log(&rest.join("/")).await,
+            ["logs", rest @ ..] if get => {
+                node_logs::serve(rest.join("/"), &query, self.context.settings.config.enable_system_log_query).await
+            }
             ["containerLogs", namespace, pod, container] if get => self.container_log(namespace, pod, container, &query),
             ["exec", namespace, pod, container] | ["exec", namespace, pod, _, container] => match self.running(namespace, pod, container) {
                 Some((_, id)) => streaming::exec(&self.context.cri, &id, &query, request).await,
@@ -284,47 +286,6 @@ impl Routes {
 
 fn container_not_found(container: &str) -> Response<Body> {
     text(StatusCode::NOT_FOUND, &format!("container not found ({container:?})"))
-}
-
-/// A file or folder below /var/log.
-async fn host_log(relative: &str) -> Response<Body> {
-    let relative = PathBuf::from(relative);
-    match run_blocking(move || open_host_log(&relative)).await {
-        Ok(HostLog::Folder(names)) => text(StatusCode::OK, &(names.join("\n") + "\n")),
-        Ok(HostLog::File(file)) => {
-            let (send, receive) = mpsc::channel(16);
-            tokio::spawn(async move {
-                if let Err(error) = logs::whole(tokio::fs::File::from_std(file), send).await {
-                    tracing::debug!(%error, "cannot read a host log");
-                }
-            });
-            answers::stream(receive)
-        }
-        Err(error) => {
-            tracing::debug!(%error, "cannot open a host log");
-            text(StatusCode::NOT_FOUND, "404 page not found\n")
-        }
-    }
-}
-
-enum HostLog {
-    /// The names in it.
-    Folder(Vec<String>),
-    File(std::fs::File),
-}
-
-fn open_host_log(relative: &Path) -> std::io::Result<HostLog> {
-    use std::os::fd::AsRawFd;
-    let opened = host::mounts::open_beneath(Path::new("/var/log"), relative)?;
-    // The descriptor only names the file; opening its link under /proc opens the file itself.
-    let link = format!("/proc/self/fd/{}", opened.as_raw_fd());
-    if !std::fs::metadata(&link)?.is_dir() {
-        return std::fs::File::open(&link).map(HostLog::File);
-    }
-    let mut names: Vec<String> =
-        std::fs::read_dir(&link)?.filter_map(Result::ok).map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort();
-    Ok(HostLog::Folder(names))
 }
 
 #[cfg(test)]
