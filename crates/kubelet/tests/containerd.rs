@@ -244,6 +244,14 @@ async fn failures(node: &Node) {
 }
 
 async fn probes(node: &Node) {
+    // Readiness is probed as soon as the startup probe passes, not a period later.
+    let probe =
+        |delay: u32| json!({"exec": {"command": ["true"]}, "initialDelaySeconds": delay, "periodSeconds": 3600, "timeoutSeconds": 20});
+    node.create_pod("slow-start", json!({"containers": [{"name": "a", "startupProbe": probe(2), "readinessProbe": probe(0)}]}));
+    node.wait_ready("slow-start").await;
+    node.api.delete(&Node::pod_path("slow-start"), 1);
+    node.wait_gone("slow-start").await;
+
     node.create_pod(
         "probed",
         json!({"terminationGracePeriodSeconds": 0, "containers": [{"name": "a",

@@ -54,7 +54,7 @@ pub struct Shared {
     wake: Notify,
     urgent: watch::Sender<u64>,
     runtime: RwLock<Arc<RuntimePod>>,
-    probes: Mutex<Results>,
+    probes: watch::Sender<Results>,
     ended: AtomicBool,
 }
 
@@ -67,7 +67,7 @@ impl Shared {
     /// A pod that an earlier kubelet may have granted another size than its spec's.
     pub fn resumed(pod: Arc<Pod>, removed: bool, resize: Resize) -> Arc<Self> {
         let (pod, asked) = resize.view(pod);
-        let probes = Mutex::new(Results::told(&pod));
+        let probes = watch::Sender::new(Results::told(&pod));
         Arc::new(Self {
             desired: Mutex::new(Desired { pod, asked, asked_at: base::clock::monotonic(), resize, removed, verdict: None }),
             wake: Notify::new(),
@@ -200,17 +200,20 @@ impl Shared {
     }
 
     pub fn probe_results(&self) -> Results {
-        self.probes.lock().clone()
+        self.probes.borrow().clone()
+    }
+
+    pub async fn startup_probe_passed(&self, container_id: &str) {
+        drop(self.probes.subscribe().wait_for(|results| results.startup.get(container_id) == Some(&true)).await);
     }
 
     /// Changes the probes' verdicts and has the worker look.
     pub fn set_probe(&self, change: impl FnOnce(&mut Results)) {
-        let changed = {
-            let mut results = self.probes.lock();
+        let changed = self.probes.send_if_modified(|results| {
             let before = results.clone();
-            change(&mut results);
+            change(results);
             *results != before
-        };
+        });
         if changed {
             self.wake();
         }

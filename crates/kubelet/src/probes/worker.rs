@@ -73,14 +73,14 @@ pub async fn run(job: Job) {
     }
     let delay = i64::try_from(initial * 1000).unwrap_or(i64::MAX) - (base::clock::unix_ms() - job.started_ns / 1_000_000);
     tokio::time::sleep(Duration::from_millis(u64::try_from(delay).unwrap_or(0))).await;
+    if job.kind != Kind::Startup && job.container.startup_probe.is_some() {
+        job.shared.startup_probe_passed(&job.container_id).await;
+    }
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut counter = Counter::default();
     loop {
         ticks.tick().await;
-        if !is_turn(&job) {
-            continue;
-        }
         let outcome = attempt_thrice(&job).await;
         report(&job, &outcome);
         if matches!(outcome, Outcome::Errored(_)) {
@@ -100,12 +100,6 @@ pub async fn run(job: Job) {
             return;
         }
     }
-}
-
-/// Liveness and readiness wait for the start-up probe.
-fn is_turn(job: &Job) -> bool {
-    let started = job.shared.probe_results().startup.get(&job.container_id) == Some(&true);
-    job.kind == Kind::Startup || job.container.startup_probe.is_none() || started
 }
 
 /// Upstream tries again when the probe itself could not be made.
