@@ -86,6 +86,8 @@ struct Seen {
     failed: BTreeMap<Labels, u64>,
     evictions: BTreeMap<Labels, u64>,
     terminations: BTreeMap<Labels, u64>,
+    /// By the middle of the metric's name.
+    starts: BTreeMap<&'static str, BTreeMap<Labels, u64>>,
     /// Nothing is said of a certificate that others renew.
     renewals: [Option<Renewals>; 2],
 }
@@ -121,6 +123,28 @@ impl Metrics {
         *self.0.lock().terminations.entry(labels).or_default() += 1;
     }
 
+    pub fn sandbox_started(&self, has_failed: bool) {
+        self.count_start("pods", &[], true);
+        self.count_start("pods_errors", &[], has_failed);
+    }
+
+    /// `has_failed` includes the pod's first containers, where a runtime without user namespaces may fail.
+    pub fn user_namespace_started(&self, has_failed: bool) {
+        self.count_start("user_namespaced_pods", &[], true);
+        self.count_start("user_namespaced_pods_errors", &[], has_failed);
+    }
+
+    pub fn container_started(&self, container_type: &str, failure: Option<&str>) {
+        self.count_start("containers", &[("container_type", container_type)], true);
+        if let Some(code) = failure {
+            self.count_start("containers_errors", &[("code", code), ("container_type", container_type)], true);
+        }
+    }
+
+    fn count_start(&self, name: &'static str, pairs: &[(&'static str, &str)], counts: bool) {
+        *self.0.lock().starts.entry(name).or_default().entry(labels(pairs)).or_default() += u64::from(counts);
+    }
+
     pub fn evicted(&self, signal: &str) {
         *self.0.lock().evictions.entry(labels(&[("eviction_signal", signal)])).or_default() += 1;
     }
@@ -154,6 +178,11 @@ impl Metrics {
         counter("kubelet_evictions", "Cumulative number of pod evictions by eviction signal", evictions, out);
         let terminations = seen.terminations.iter().map(|(labels, count)| (labels, *count));
         counter("kubelet_terminated_containers_total", "Cumulative number of container terminations", terminations, out);
+        for (name, counts) in &seen.starts {
+            let help =
+                if name.ends_with("_errors") { "Cumulative number of failed starts" } else { "Cumulative number of attempted starts" };
+            counter(&format!("kubelet_started_{name}_total"), help, counts.iter().map(|(labels, count)| (labels, *count)), out);
+        }
         for (renewals, (ttl, errors)) in seen.renewals.iter().zip(RENEWED) {
             let Some(Renewals { ends, failed }) = renewals else { continue };
             let left = ends.map_or(f64::INFINITY, |at| (at.as_second() - base::clock::now().as_second()) as f64);
@@ -181,9 +210,16 @@ mod tests {
         meters.operation(Work::PodSync, "create", Duration::from_secs(1));
         meters.took(Work::Relist, Duration::from_millis(7));
         meters.mounted("kubernetes.io/secret", Duration::from_millis(50), true);
+        meters.sandbox_started(false);
+        meters.user_namespace_started(true);
+        meters.container_started("container", Some("ErrImagePull"));
         let mut text = String::new();
         meters.write(&mut text);
         for line in [
+            "kubelet_started_pods_total 1",
+            "kubelet_started_pods_errors_total 0",
+            "kubelet_started_user_namespaced_pods_errors_total 1",
+            r#"kubelet_started_containers_errors_total{code="ErrImagePull",container_type="container"} 1"#,
             "# TYPE kubelet_runtime_operations_total counter",
             r#"kubelet_runtime_operations_total{operation_type="create_container"} 2"#,
             r#"kubelet_runtime_operations_errors_total{operation_type="create_container"} 1"#,

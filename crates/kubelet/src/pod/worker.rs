@@ -366,15 +366,10 @@ impl Worker {
     }
 
     fn count_exit(&self, pod: &Pod, record: &runtime::ContainerRecord) {
-        let container_type = match super::find_container(pod, &record.name) {
-            Some((_, Slot::Init(_), _)) => "init_container",
-            Some((_, Slot::Ephemeral(_), _)) => "ephemeral_container",
-            _ => "container",
-        };
         // The previous kubelet has counted earlier exits.
         let age_ms = u128::try_from(base::clock::unix_ms() - record.finished_ns / 1_000_000).unwrap_or(0);
         if age_ms <= self.since.elapsed().as_millis() {
-            self.context.cri.meters.terminated(container_type, record.exit_code, &record.reason);
+            self.context.cri.meters.terminated(container_type(pod, &record.name), record.exit_code, &record.reason);
         }
     }
 
@@ -448,6 +443,15 @@ impl Worker {
             (Next::Wait(delay), Some(left)) => Next::Wait(delay.min(left)),
             (next, _) => next,
         }
+    }
+}
+
+/// The value of the metric label of that name.
+fn container_type(pod: &Pod, name: &str) -> &'static str {
+    match super::find_container(pod, name) {
+        Some((_, Slot::Init(_), _)) => "init_container",
+        Some((_, Slot::Ephemeral(_), _)) => "ephemeral_container",
+        _ => "container",
     }
 }
 

@@ -11,8 +11,8 @@ use super::super::images::Failure;
 use super::super::plan::{Known, Plan, plan};
 use super::super::start::{self, RunningSandbox};
 use super::super::status::Verdict;
-use super::super::{Slot, container_at, described, kill, regular_containers, rounds, uid};
-use super::{Next, RETRY, SHORT_RETRY, Worker, ended_ms};
+use super::super::{Slot, container_at, described, kill, regular_containers, rounds, spec, uid};
+use super::{Next, RETRY, SHORT_RETRY, Worker, container_type, ended_ms};
 use crate::runtime::{RuntimePod, State};
 use crate::{claims, cpus, devices, volumes};
 
@@ -45,7 +45,11 @@ impl Worker {
         if plan.start.is_empty() && plan.create_sandbox.is_none() {
             return if plan.kill.is_empty() { Next::Wait(self.resync_after()) } else { Next::Again };
         }
-        self.start_some(pod, runtime, &plan).await
+        let next = self.start_some(pod, runtime, &plan).await;
+        if plan.create_sandbox.is_some() && spec(pod).host_users == Some(false) {
+            self.context.cri.meters.user_namespace_started(matches!(next, Next::Wait(_)));
+        }
+        next
     }
 
     /// A minute, spread a little so that a node's pods do not look all at once.
@@ -195,7 +199,9 @@ impl Worker {
     async fn make_sandbox(&self, pod: &Pod, config: &container_api::cri::PodSandboxConfig) -> Result<(String, Vec<String>), String> {
         let handler = start::runtime_handler(&self.context, pod).await?;
         let _shield = self.context.shields.raise(uid(pod)).await;
-        let id = self.context.cri.run_sandbox(config.clone(), handler).await.map_err(|error| error.to_string())?;
+        let started = self.context.cri.run_sandbox(config.clone(), handler).await;
+        self.context.cri.meters.sandbox_started(started.is_err());
+        let id = started.map_err(|error| error.to_string())?;
         let sandbox = self.context.cri.sandbox(&id).await.map_err(|error| error.to_string())?;
         let ips = sandbox.ok_or_else(|| format!("sandbox {id} vanished after its start"))?.ips;
         Ok((id, ips))
@@ -216,7 +222,12 @@ impl Worker {
             self.reasons.insert(container.name, ("CrashLoopBackOff".into(), message));
             return Err(left + Duration::from_millis(10));
         }
-        match start::container(&self.context, pod, slot, place).await {
+        let started = start::container(&self.context, pod, slot, place).await;
+        self.context
+            .cri
+            .meters
+            .container_started(container_type(pod, &container.name), started.as_ref().err().map(|failure| failure.reason));
+        match started {
             Ok(()) => {
                 self.reasons.remove(&container.name);
                 self.shared.resized(|resize| {
