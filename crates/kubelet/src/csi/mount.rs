@@ -123,6 +123,7 @@ impl Mount<'_> {
             // Whoever takes the volume from another pod now sees that this one wants it too.
             let _held = self.context.csi.locks.lock(&name).await;
             let _shield = self.context.shields.raise(uid(self.pod)).await;
+            self.check_exclusive().await?;
             let (root, uid) = (self.context.settings.root_dir.clone(), uid(self.pod).to_owned());
             run_blocking(move || record.save(&root, &uid)).await.map_err(|error| error.to_string())?;
             if self.source.record.attachment.is_empty() {
@@ -133,6 +134,7 @@ impl Mount<'_> {
         }
         let attached = self.attached(&name).await?;
         let _held = self.context.csi.locks.lock(&name).await;
+        self.check_exclusive().await?;
         let stages = self.driver.stages && !self.source.is_ephemeral();
         if stages && !self.context.csi.staged.lock().contains(&name) {
             self.stage(&attached).await?;
@@ -162,10 +164,36 @@ impl Mount<'_> {
     /// A pod may have waited for an attachment before the CSIDriver said that none is needed. A volume that may be mounted stays attached.
     async fn release_unused_attachment(&self, name: &str) {
         let csi = &self.context.csi;
-        let is_published = csi.states.lock().keys().any(|(_, volume)| *volume == self.source.record.name);
-        if !is_published && !super::unmount::may_exist(&self.staging).await && csi.in_use.lock().remove(name) {
+        let is_in_use = csi.in_use.lock().contains(name);
+        if is_in_use && self.users().await.is_empty() && !super::unmount::may_exist(&self.staging).await {
+            csi.in_use.lock().remove(name);
             csi.news.notify_one();
         }
+    }
+
+    /// The UIDs of the pods for which the volume may be published.
+    async fn users(&self) -> Vec<String> {
+        let root = self.context.settings.root_dir.clone();
+        let mut records = run_blocking(move || super::record::all(&root)).await;
+        records.retain(|(pod, record)| {
+            record.is_same_volume(&self.source.record) && self.context.csi.state(pod, record) != MountState::NotMounted
+        });
+        records.into_iter().map(|(pod, _)| pod).collect()
+    }
+
+    /// The scheduler's check misses pods that set `nodeName`, and pods that were deleted by force but still run. Needs the volume's lock.
+    async fn check_exclusive(&self) -> Result<(), String> {
+        if !self.source.access_modes.iter().any(|mode| mode == "ReadWriteOncePod") {
+            return Ok(());
+        }
+        let users = self.users().await;
+        if users.is_empty() || users.iter().any(|pod| pod == uid(self.pod)) {
+            return Ok(());
+        }
+        // A restarted kubelet would take a record for a mount, and let this pod through.
+        let directory = self.source.record.folder(&self.context.settings.root_dir, uid(self.pod));
+        run_blocking(move || super::unmount::remove(&directory)).await?;
+        Err("volume uses the ReadWriteOncePod access mode and is already in use by another pod".into())
     }
 
     fn needs_attachment(&self) -> bool {

@@ -39,6 +39,7 @@ pub fn run(cluster: &Cluster) -> Result<()> {
         std::fs::remove_file(directory.join(file))?;
     }
     wait_detached(cluster)?;
+    read_write_once_pod(cluster)?;
     attachment_no_longer_required(cluster)?;
     cluster.kubectl_with(&["delete", "-f", "-"], OBJECTS)?;
     cluster.kubectl(&["delete", "pv/e2e-folder"]).map(drop)
@@ -52,6 +53,24 @@ fn attach_limit(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["patch", "volumeattachment", &name, "--subresource=status", "--type=merge", "-p", &exhausted])?;
     cluster.wait_value(&["pod", "unattached"], "{.status.reason}", "VolumeAttachmentLimitExceeded", 90)?;
     cluster.kubectl(&["delete", "pod", "unattached"])?;
+    wait_detached(cluster)
+}
+
+/// Only the volume gets the access mode, so that the scheduler, which reads the claim, places both pods.
+fn read_write_once_pod(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl(&["patch", "pv", "e2e-folder", "-p", r#"{"spec": {"accessModes": ["ReadWriteOncePod"]}}"#])?;
+    create(cluster, "owner")?;
+    attach(cluster, 1)?;
+    cluster.wait_ready("owner", 90)?;
+    create(cluster, "rival")?;
+    wait::until(LIMIT, "the second mount is refused", || {
+        let events = cluster.jsonpath(&["events", "--field-selector=involvedObject.name=rival"], "{.items[*].message}")?;
+        ensure!(events.contains("already in use by another pod"), "{events}");
+        Ok(())
+    })?;
+    cluster.kubectl(&["delete", "pod", "owner", "--now", "--timeout=90s"])?;
+    cluster.wait_ready("rival", 90)?;
+    cluster.kubectl(&["delete", "pod", "rival", "--now", "--timeout=90s"])?;
     wait_detached(cluster)
 }
 
