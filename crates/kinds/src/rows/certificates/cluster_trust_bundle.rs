@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo, NameRule, Scope};
 use crate::printing::{AGE, NAME, age, column, name};
+use crate::selecting::Selectable;
 use crate::validation::projected::signer_name;
 use crate::validation::{immutable, invalid_unseen};
 
@@ -17,6 +18,8 @@ impl Kind for ClusterTrustBundle {
         name_rule: NameRule::PathSegment,
         ..KindInfo::of::<Self>()
     };
+
+    const SELECTABLE: &[Selectable] = &[Selectable::text("spec.signerName")];
 
     fn validate(&self, errors: &mut FieldErrors) {
         let (path, at) = (Path::new("spec"), Path::new("metadata").child("name"));

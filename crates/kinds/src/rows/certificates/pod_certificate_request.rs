@@ -6,6 +6,7 @@ use api::{FieldErrors, Path, names};
 use crate::defaults::set;
 use crate::kind::{Kind, KindInfo, Subresource};
 use crate::rows::hooks::spec_and_status;
+use crate::selecting::Selectable;
 use crate::validation::projected::signer_name;
 use crate::validation::{immutable, required, required_text};
 
@@ -19,6 +20,9 @@ impl Kind for PodCertificateRequest {
         schema: "io.k8s.api.certificates.v1beta1.PodCertificateRequest",
         ..KindInfo::of::<Self>()
     };
+
+    const SELECTABLE: &[Selectable] =
+        &[Selectable::text("spec.signerName"), Selectable::text("spec.podName"), Selectable::text("spec.nodeName")];
 
     fn default_fields(&mut self) {
         set(&mut self.spec.max_expiration_seconds, 86_400);
