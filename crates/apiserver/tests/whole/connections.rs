@@ -13,7 +13,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls_pki_types::ServerName;
 use serde_json::json;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -44,7 +44,10 @@ impl Listening {
     async fn connect(&self, protocol: &str) -> TokioIo<TlsStream<TcpStream>> {
         let mut config = pki::tls::client_config(&self.ca, None).unwrap();
         config.alpn_protocols = vec![protocol.into()];
-        let stream = TcpStream::connect(self.address).await.unwrap();
+        // Autotuning would grow the buffer to 32 MiB, and hide backpressure.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(256 << 10).unwrap();
+        let stream = socket.connect(self.address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         TokioIo::new(TlsConnector::from(Arc::new(config)).connect(ServerName::from(self.address.ip()), stream).await.unwrap())
     }
@@ -126,8 +129,8 @@ async fn nothing_piles_up_for_a_client_that_does_not_read() {
     }
     let metrics = listening.server.page("/metrics").await.1;
     let told = metrics.lines().find(|line| line.starts_with("apiserver_watch_events_total") && line.contains("configmaps")).unwrap();
-    // What the kernel's buffers hold: autotuning can grow them to 15 MB.
-    assert!(told.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < COUNT - 10, "{told}");
+    // The server's socket buffer holds up to 4 MiB.
+    assert!(told.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < COUNT / 2, "{told}");
 
     let mut events = 0;
     while events < COUNT {
