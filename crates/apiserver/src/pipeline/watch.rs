@@ -25,6 +25,8 @@ use crate::transport::response::respond;
 use crate::transport::websocket::{Asked, Message};
 
 const BATCH: usize = 256;
+/// A batch stays in memory until the client has read it.
+const BATCH_BYTES: usize = 1 << 20;
 /// Upstream: defaultBookmarkFrequency in storage/cacher/cacher.go.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
@@ -226,8 +228,14 @@ impl Watcher {
             events.clear();
             let expired = |old: crate::cache::TooOld| too_old(self.reached, old.oldest);
             self.collection.read(self.position, BATCH, events).map_err(expired)?;
+            let mut bytes = 0;
+            let last = events.iter().position(|event| {
+                bytes += event.entry.json_len();
+                bytes >= BATCH_BYTES
+            });
+            let is_all = last.is_none() && events.len() < BATCH;
+            events.truncate(last.map_or(BATCH, |last| last + 1));
             self.position += events.len() as u64;
-            let is_all = events.len() < BATCH;
             let mut revision = events.last().map_or(revision, |last| last.revision().max(revision));
             // The old schema would prune what the new one has brought: the client gets these from its next watch.
             if let Some(end) = self.resource.ended() {

@@ -120,17 +120,22 @@ async fn a_server_that_was_told_to_stop_serves_until_its_delay_is_over() {
 async fn nothing_piles_up_for_a_client_that_does_not_read() {
     const COUNT: usize = 60;
     let listening = listen(|_| ()).await;
-    let mut watch = listening.get(&format!("{MAPS}?watch=1&labelSelector=large"), &[]).await.into_body();
+    let start = listening.server.make(MAPS, json!({"metadata": {"name": "start"}})).await;
+    let path = format!("{MAPS}?watch=1&labelSelector=large&resourceVersion={}", start["metadata"]["resourceVersion"].as_str().unwrap());
+    let mut watch = listening.get(&path, &[]).await.into_body();
     for number in 0..COUNT {
         let metadata = json!({"name": format!("m{number}"), "labels": {"large": ""}});
         listening.server.make(MAPS, json!({"metadata": metadata, "data": {"a": "x".repeat(500_000)}})).await;
         // It waits for the cache, and so the watch has its turn.
         listening.server.page(&format!("{MAPS}?labelSelector=none")).await;
     }
+    // A watch that is far behind does not encode its whole backlog at once.
+    let mut late = listening.get(&path, &[]).await.into_body();
+    late.frame().await.unwrap().unwrap();
     let metrics = listening.server.page("/metrics").await.1;
     let told = metrics.lines().find(|line| line.starts_with("apiserver_watch_events_total") && line.contains("configmaps")).unwrap();
-    // The server's socket buffer holds up to 4 MiB.
-    assert!(told.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < COUNT / 2, "{told}");
+    // Each watch can fill a socket buffer of 4 MiB and a few batches.
+    assert!(told.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < COUNT, "{told}");
 
     let mut events = 0;
     while events < COUNT {
