@@ -103,18 +103,18 @@ pub fn ends(machines: &[&Cluster]) -> Result<()> {
         is_clean(machine)?;
     }
     for name in ["adm1", "adm2", "adm3", "adm4", "adm5", "mix1", "mix2", "mix3", "mix4"] {
-        // With all below them: a machine that was lost has cleaned up nothing.
-        done(Command::new("find").args([
-            "/sys/fs/cgroup",
-            "-ignore_readdir_race",
-            "-type",
-            "d",
-            "-path",
-            &format!("*/{}*", cgroup(name)),
-            "-delete",
-        ]))?;
+        // A machine that was lost has cleaned up nothing.
+        remove_cgroups(name)?;
     }
     Ok(())
+}
+
+/// Does not descend into the cgroups of other tests: find fails if one of them disappears.
+pub fn remove_cgroups(name: &str) -> Result<()> {
+    let pattern = format!("{}*", cgroup(name));
+    let roots =
+        output(Command::new("find").args(["/sys/fs/cgroup", "-ignore_readdir_race", "-maxdepth", "2", "-name", &pattern, "-prune"]))?;
+    roots.lines().try_for_each(|root| done(Command::new("find").args([root, "-type", "d", "-delete"])))
 }
 
 /// An API server that does not start: `reset` takes away what was made up to there, and no file of others.

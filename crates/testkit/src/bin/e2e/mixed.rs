@@ -83,14 +83,8 @@ pub fn their_node(binary: &Path) -> Result<()> {
     ensure!(version != first.jsonpath(&["node", "first"], "{.status.nodeInfo.kubeletVersion}")?, "it is upstream's kubelet: {version}");
     told(&second, a_pod_works(&first, "second"))?;
     drop(second);
-    remove_groups("mix2")?;
+    kubeadm::remove_cgroups("mix2")?;
     kubeadm::ends(&[&first])
-}
-
-/// Upstream's kubelet leaves them.
-fn remove_groups(name: &str) -> Result<()> {
-    let below = format!("*/{}*", kubeadm::cgroup(name));
-    output(Command::new("find").args(["/sys/fs/cgroup", "-ignore_readdir_race", "-type", "d", "-path", &below, "-delete"])).map(drop)
 }
 
 /// Our node in upstream's cluster.
