@@ -91,12 +91,23 @@ struct Writer<'a> {
     options: &'a LogOptions,
     buffer: Vec<u8>,
     left: Option<u64>,
+    /// The log may grow while its tail is read.
+    records_left: Option<u64>,
     /// The last record was a part: the next one goes on on the same line.
     continuing: bool,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    fn new(options: &'a LogOptions) -> Self {
+        let records_left = options.tail_lines.filter(|_| !options.follow);
+        Self { options, buffer: Vec::new(), left: options.limit_bytes, records_left, continuing: false }
+    }
+
     fn take(&mut self, line: &[u8]) {
+        if self.is_full() {
+            return;
+        }
+        self.records_left = self.records_left.map(|left| left - 1);
         let Some(record) = parse(line) else { return };
         if self.options.stream.as_deref().is_some_and(|wanted| wanted != record.stream) {
             return;
@@ -126,11 +137,11 @@ impl Writer<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.left == Some(0)
+        self.left == Some(0) || self.records_left == Some(0)
     }
 }
 
-/// Where the last `lines` lines begin.
+/// Where the last `lines` lines begin. A record that the runtime is still writing does not count.
 fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
     let size = file.seek(SeekFrom::End(0))?;
     let (mut end, mut found) = (size, 0);
@@ -141,20 +152,14 @@ fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
         file.seek(SeekFrom::Start(start))?;
         (&mut *file).take(end - start).read_to_end(&mut chunk)?;
         for (index, _) in chunk.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
-            let after = start + index as u64 + 1;
-            // The newline that ends the file ends the last line, it does not begin another.
-            if after < size {
-                found += 1;
-                if found == lines {
-                    return Ok(after);
-                }
-            } else if lines == 0 {
-                return Ok(size);
+            if found == lines {
+                return Ok(start + index as u64 + 1);
             }
+            found += 1;
         }
         end = start;
     }
-    Ok(if lines == 0 { size } else { 0 })
+    Ok(0)
 }
 
 /// A log's whole lines as they come, over rotations.
@@ -204,7 +209,7 @@ pub async fn send(path: PathBuf, options: LogOptions, is_running: impl Fn() -> b
             run_blocking(move || tail_offset(&mut std::fs::File::open(path)?, lines)).await?
         }
     };
-    let mut writer = Writer { options: &options, buffer: Vec::new(), left: options.limit_bytes, continuing: false };
+    let mut writer = Writer::new(&options);
     let mut lines = Lines::open(path, start).await?;
     loop {
         // Asked before reading: what a container wrote before its death is then surely seen.
@@ -262,8 +267,8 @@ pub fn tail_text(path: &Path, lines: usize, bytes: usize) -> String {
         Ok(text)
     };
     let Ok(text) = read() else { return String::new() };
-    let options = LogOptions::default();
-    let mut writer = Writer { options: &options, buffer: Vec::new(), left: None, continuing: false };
+    let options = LogOptions { tail_lines: Some(lines as u64), ..LogOptions::default() };
+    let mut writer = Writer::new(&options);
     for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
         writer.take(line);
     }
@@ -283,6 +288,8 @@ pub async fn whole(mut file: impl tokio::io::AsyncRead + Unpin, out: mpsc::Sende
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
 
     const LOG: &str = "2024-01-01T00:00:01.5Z stdout F one\n2024-01-01T00:00:02Z stderr P tw\n2024-01-01T00:00:03Z stderr F o\nnonsense\n2024-01-01T00:00:04Z stdout F \n2024-01-01T00:00:05Z stdout F three\n";
@@ -315,6 +322,30 @@ mod tests {
         assert_eq!(read(LogOptions { since: Some("2024-01-01T00:00:04Z".parse().unwrap()), ..none() }).await, "\nthree\n");
         let stamped = read(LogOptions { timestamps: true, tail_lines: Some(5), ..none() }).await;
         assert!(stamped.starts_with("2024-01-01T00:00:02Z two\n"), "{stamped}");
+    }
+
+    #[tokio::test]
+    async fn tail_omits_lines_written_during_the_request() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let line = format!("2024-01-01T00:00:01Z stdout F {}\n", "x".repeat(FLUSH_BYTES));
+        file.write_all(line.repeat(10).as_bytes()).unwrap();
+        let (path, (sender, mut receiver)) = (file.path().to_owned(), mpsc::channel(1));
+        let options = LogOptions { tail_lines: Some(8), ..LogOptions::default() };
+        let task = tokio::spawn(async move { send(path, options, || true, &sender).await });
+        let mut received = receiver.recv().await.unwrap().len();
+        file.write_all(line.as_bytes()).unwrap();
+        while let Some(bytes) = receiver.recv().await {
+            received += bytes.len();
+        }
+        task.await.unwrap().unwrap();
+        assert_eq!(received, 8 * (FLUSH_BYTES + 1));
+    }
+
+    #[test]
+    fn tail_does_not_count_a_partly_written_record() {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(b"a\nb\nc").unwrap();
+        assert_eq!([0, 1, 2, 3].map(|lines| tail_offset(&mut file, lines).unwrap()), [4, 2, 0, 0]);
     }
 
     #[tokio::test]
