@@ -134,7 +134,6 @@ impl Mount<'_> {
         }
         let attached = self.attached(&name).await?;
         let _held = self.context.csi.locks.lock(&name).await;
-        self.check_exclusive().await?;
         let stages = self.driver.stages && !self.source.is_ephemeral();
         if stages && !self.context.csi.staged.lock().contains(&name) {
             self.stage(&attached).await?;
@@ -165,20 +164,22 @@ impl Mount<'_> {
     async fn release_unused_attachment(&self, name: &str) {
         let csi = &self.context.csi;
         let is_in_use = csi.in_use.lock().contains(name);
-        if is_in_use && self.users().await.is_empty() && !super::unmount::may_exist(&self.staging).await {
+        if is_in_use && !self.may_be_published().await && !super::unmount::may_exist(&self.staging).await {
             csi.in_use.lock().remove(name);
             csi.news.notify_one();
         }
     }
 
-    /// The UIDs of the pods for which the volume may be published.
-    async fn users(&self) -> Vec<String> {
+    /// The volume's records on this node, with their pods' UIDs.
+    async fn records(&self) -> Vec<(String, Record)> {
         let root = self.context.settings.root_dir.clone();
         let mut records = run_blocking(move || super::record::all(&root)).await;
-        records.retain(|(pod, record)| {
-            record.is_same_volume(&self.source.record) && self.context.csi.state(pod, record) != MountState::NotMounted
-        });
-        records.into_iter().map(|(pod, _)| pod).collect()
+        records.retain(|(_, record)| record.is_same_volume(&self.source.record));
+        records
+    }
+
+    async fn may_be_published(&self) -> bool {
+        self.records().await.iter().any(|(pod, record)| self.context.csi.state(pod, record) != MountState::NotMounted)
     }
 
     /// The scheduler's check misses pods that set `nodeName`, and pods that were deleted by force but still run. Needs the volume's lock.
@@ -186,13 +187,11 @@ impl Mount<'_> {
         if !self.source.access_modes.iter().any(|mode| mode == "ReadWriteOncePod") {
             return Ok(());
         }
-        let users = self.users().await;
-        if users.is_empty() || users.iter().any(|pod| pod == uid(self.pod)) {
+        // The first record owns the volume even before it is mounted, because a restarted kubelet cannot tell the difference.
+        let records = self.records().await;
+        if records.is_empty() || records.iter().any(|(pod, _)| pod == uid(self.pod)) {
             return Ok(());
         }
-        // A restarted kubelet would take a record for a mount, and let this pod through.
-        let directory = self.source.record.folder(&self.context.settings.root_dir, uid(self.pod));
-        run_blocking(move || super::unmount::remove(&directory)).await?;
         Err("volume uses the ReadWriteOncePod access mode and is already in use by another pod".into())
     }
 

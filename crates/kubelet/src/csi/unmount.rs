@@ -89,7 +89,7 @@ pub(super) async fn may_exist(path: &Path) -> bool {
 }
 
 /// Removes what a driver left. Never what is in a volume: one that is still mounted is an error.
-pub(super) fn remove(path: &Path) -> Result<(), String> {
+fn remove(path: &Path) -> Result<(), String> {
     if host::mounts::is_mount_point(path).unwrap_or(true) {
         return Err(format!("{} is still mounted", path.display()));
     }

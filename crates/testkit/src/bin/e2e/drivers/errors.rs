@@ -60,14 +60,16 @@ fn attach_limit(cluster: &Cluster) -> Result<()> {
 fn read_write_once_pod(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["patch", "pv", "e2e-folder", "-p", r#"{"spec": {"accessModes": ["ReadWriteOncePod"]}}"#])?;
     create(cluster, "owner")?;
+    wait_in_use(cluster)?;
+    create(cluster, "rival")?;
+    wait_refused(cluster, "rival")?;
+    // Neither pod has mounted the volume, so a restarted kubelet has only its records to tell which pod owns it.
+    cluster.kill()?;
+    cluster.start(&[])?;
     attach(cluster, 1)?;
     cluster.wait_ready("owner", 90)?;
-    create(cluster, "rival")?;
-    wait::until(LIMIT, "the second mount is refused", || {
-        let events = cluster.jsonpath(&["events", "--field-selector=involvedObject.name=rival"], "{.items[*].message}")?;
-        ensure!(events.contains("already in use by another pod"), "{events}");
-        Ok(())
-    })?;
+    cluster.kubectl(&["delete", "events", "--field-selector=involvedObject.name=rival"])?;
+    wait_refused(cluster, "rival")?;
     cluster.kubectl(&["delete", "pod", "owner", "--now", "--timeout=90s"])?;
     cluster.wait_ready("rival", 90)?;
     cluster.kubectl(&["delete", "pod", "rival", "--now", "--timeout=90s"])?;
@@ -77,7 +79,7 @@ fn read_write_once_pod(cluster: &Cluster) -> Result<()> {
 fn attachment_no_longer_required(cluster: &Cluster) -> Result<()> {
     create(cluster, "waiting")?;
     cluster.wait_value(&["volumeattachments"], "{.items[*].spec.attacher}", plugin::DRIVER, 90)?;
-    cluster.wait_value(&["node", "node-1"], "{.status.volumesInUse[*]}", &format!("kubernetes.io/csi/{}^folder-1", plugin::DRIVER), 90)?;
+    wait_in_use(cluster)?;
     cluster.kubectl(&["delete", "csidriver", plugin::DRIVER])?;
     cluster.apply(&OBJECTS.replace("fsGroupPolicy: File", "attachRequired: false"))?;
     wait_detached(cluster)?;
@@ -87,6 +89,18 @@ fn attachment_no_longer_required(cluster: &Cluster) -> Result<()> {
 fn create(cluster: &Cluster, name: &str) -> Result<()> {
     let spec = "  securityContext: {fsGroup: 2000}\n  volumes: [{name: v, persistentVolumeClaim: {claimName: folder}}]";
     cluster.apply(&(manifests::sleeper(name, spec) + "    volumeMounts: [{name: v, mountPath: /v}]\n")).map(drop)
+}
+
+fn wait_refused(cluster: &Cluster, pod: &str) -> Result<()> {
+    wait::until(LIMIT, "the second mount is refused", || {
+        let events = cluster.jsonpath(&["events", &format!("--field-selector=involvedObject.name={pod}")], "{.items[*].message}")?;
+        ensure!(events.contains("already in use by another pod"), "{events}");
+        Ok(())
+    })
+}
+
+fn wait_in_use(cluster: &Cluster) -> Result<()> {
+    cluster.wait_value(&["node", "node-1"], "{.status.volumesInUse[*]}", &format!("kubernetes.io/csi/{}^folder-1", plugin::DRIVER), 90)
 }
 
 fn wait_detached(cluster: &Cluster) -> Result<()> {
