@@ -54,7 +54,11 @@ async fn serve_path(path: String) -> Response<Body> {
 }
 
 async fn serve_services(names: Vec<String>, filters: &[String]) -> Response<Body> {
-    let (units, mut sources) = (journal_units().await, Vec::new());
+    let units = match journal_units(journalctl()).await {
+        Ok(units) => units,
+        Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, &format!("cannot list the journal's units: {error}")),
+    };
+    let mut sources = Vec::new();
     for name in names {
         let (service, has_journal) = (name.clone(), !units.is_empty());
         let source = if units.lines().any(|unit| unit == name || unit.strip_suffix(".service") == Some(&name)) {
@@ -112,10 +116,12 @@ fn journalctl() -> Command {
 }
 
 /// One unit per line. Empty on a host without a journal.
-async fn journal_units() -> String {
-    match tokio::time::timeout(JOURNAL_TIMEOUT, journalctl().arg("--field=_SYSTEMD_UNIT").output()).await {
-        Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
-        Ok(Err(_)) | Err(_) => String::new(),
+async fn journal_units(mut journalctl: Command) -> io::Result<String> {
+    match tokio::time::timeout(JOURNAL_TIMEOUT, journalctl.arg("--field=_SYSTEMD_UNIT").output()).await? {
+        Ok(output) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(output) => Err(io::Error::other(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(error),
     }
 }
 
@@ -145,6 +151,14 @@ async fn copy(source: Source, out: mpsc::Sender<Bytes>) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_failing_journalctl_is_not_a_missing_journal() {
+        assert_eq!(journal_units(Command::new("/nonexistent/journalctl")).await.unwrap(), "");
+        let mut failing = Command::new("sh");
+        failing.args(["-c", "echo Bad message >&2; exit 1"]);
+        assert_eq!(journal_units(failing).await.unwrap_err().to_string(), "exit status: 1: Bad message");
+    }
 
     #[test]
     fn service_files_are_found_only_inside_the_log_directory() {
