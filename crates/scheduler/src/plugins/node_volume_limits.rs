@@ -15,6 +15,7 @@ pub struct NodeVolumeLimits;
 struct Wanted(BTreeMap<String, BTreeSet<String>>);
 
 const FULL: u32 = 0;
+/// The code of the pod's first driver. The codes of its other drivers follow.
 const MISSING: u32 = 1;
 
 /// Driver and handle; a volume that is still to be made counts by its claim.
@@ -38,13 +39,12 @@ fn volumes_of(pod: &PodInfo, known: &Volumes) -> impl Iterator<Item = (String, S
 impl Filter for Wanted {
     fn test(&self, node: &NodeInfo, cluster: &Cache) -> Result<(), Refusal> {
         let known = &cluster.volumes;
-        // Its kubelet has not said anything yet.
-        let Some(csi) = known.nodes.get("", &node.name) else { return Ok(()) };
-        for (driver, wanted) in &self.0 {
-            let Some(here) = csi.spec.drivers.iter().find(|here| here.name == *driver) else {
+        let installed = known.nodes.get("", &node.name).map_or(&[][..], |csi| &csi.spec.drivers);
+        for ((driver, wanted), missing) in self.0.iter().zip(MISSING..) {
+            let Some(here) = installed.iter().find(|here| here.name == *driver) else {
                 let must_be_there = |driver: &api::storage::v1::CSIDriver| driver.spec.prevent_pod_scheduling_if_missing == Some(true);
                 match known.drivers.get("", driver) {
-                    Some(driver) if must_be_there(driver) => return Err(Refusal::last(MISSING)),
+                    Some(driver) if must_be_there(driver) => return Err(Refusal::last(missing)),
                     _ => continue,
                 }
             };
@@ -62,7 +62,10 @@ impl Filter for Wanted {
     }
 
     fn reasons(&self, code: u32) -> Vec<Cow<'static, str>> {
-        vec![if code == FULL { "node(s) exceed max volume count" } else { "node(s) did not have the CSI driver installed" }.into()]
+        match code.checked_sub(MISSING).and_then(|index| self.0.keys().nth(index as usize)) {
+            Some(driver) => vec![format!("{driver} CSI driver is not installed on the node").into()],
+            None => vec!["node(s) exceed max volume count".into()],
+        }
     }
 }
 
@@ -154,6 +157,10 @@ mod tests {
         let driver = json!({"metadata": {"name": "d"}, "spec": {"preventPodSchedulingIfMissing": true}});
         cluster.volumes.drivers.changed(&added(driver));
         check(&mut cluster, "bare", &[], &["1"], Some(MISSING));
+        check(&mut cluster, "unknown", &[], &["1"], Some(MISSING));
+        let wanted = Wanted(["c", "d"].map(|driver| (driver.to_owned(), BTreeSet::new())).into());
+        let refusal = wanted.test(&NodeInfo::new("bare", 0), &cluster).unwrap_err();
+        assert_eq!(wanted.reasons(refusal.code), ["d CSI driver is not installed on the node"]);
         assert!(matches!(NodeVolumeLimits.pre_filter(&pod(&[]), &mut cluster), PreFilter::Skip));
     }
 }
