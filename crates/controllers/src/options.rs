@@ -68,6 +68,7 @@ const SHARED: &[&str] = &[
     "DRAExtendedResource",
     "DRAWorkloadResourceClaims",
     "GangScheduling",
+    "HPAScaleToZero",
     "TopologyAwareWorkloadScheduling",
     "WorkloadAwarePreemption",
     "WorkloadWithJob",

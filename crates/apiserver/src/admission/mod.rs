@@ -36,6 +36,7 @@ mod request;
 mod resource_quota;
 mod rounds;
 mod runtime_class;
+mod scale_to_zero;
 pub(crate) mod scaled;
 mod service_account;
 mod storage;
@@ -187,6 +188,9 @@ impl Admission {
             plugins.insert(0, Box::new(claim_status::ClaimStatusAuthorization(auth.authorizer.clone())));
         }
         plugins.insert(0, Box::new(gated::Gated::new(features)));
+        if !features.has("HPAScaleToZero") {
+            plugins.insert(0, Box::new(scale_to_zero::DenyScaleToZero));
+        }
         if let Some(check) = options.ingress_check {
             plugins.insert(0, Box::new(ingress_warnings::IngressWarnings { objects: objects.clone(), check }));
         }

@@ -169,6 +169,7 @@ const ACTING: &[&str] = &[
     "DRAExtendedResource",
     "DRAWorkloadResourceClaims",
     "GangScheduling",
+    "HPAScaleToZero",
     "NodeDeclaredFeatures",
     "PodTopologyLabelsAdmission",
     "ServiceAccountNodeAudienceRestriction",

@@ -516,3 +516,23 @@ async fn evictions_of_v1beta1_are_taken() {
         assert_eq!((code, server.page(&format!("{pods}/a")).await.0), expected, "{media}: {answer:?}");
     }
 }
+
+#[tokio::test]
+async fn zero_min_replicas_need_the_feature_gate() {
+    for (gate, expected) in [(false, 422), (true, 201)] {
+        let server = crate::server::start(|options| options.feature_gates = vec![format!("HPAScaleToZero={gate}")]).await;
+        let spec =
+            json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}, "minReplicas": 0, "maxReplicas": 5});
+        let annotations = json!({"autoscaling.alpha.kubernetes.io/metrics":
+            r#"[{"type": "External", "external": {"metricName": "queue", "targetValue": "1"}}]"#});
+        let v1 = json!({"metadata": {"name": "one", "annotations": annotations}, "spec": spec});
+        let mut v2 = json!({"metadata": {"name": "two"}, "spec": spec});
+        v2["spec"]["metrics"] =
+            json!([{"type": "External", "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "1"}}}]);
+        for (version, body) in [("v1", v1), ("v2", v2)] {
+            let path = format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
+            let (code, response, _) = server.send(http::Method::POST, &path, "application/json", body).await;
+            assert_eq!(code, expected, "{version}: {response}");
+        }
+    }
+}

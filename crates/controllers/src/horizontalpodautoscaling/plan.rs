@@ -16,6 +16,9 @@ use super::behavior::{Bounds, Memory, Words};
 use super::replicas::{Judge, Tolerances};
 use super::sources::{self, Answer};
 
+/// The condition that distinguishes an idle target from one that a user has stopped.
+const SCALED_TO_ZERO: &str = "ScaledToZero";
+
 /// What the flags say.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -81,9 +84,14 @@ fn current(scale: &Scale) -> i32 {
     scale.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0)
 }
 
+fn is_scaled_to_zero(hpa: &HorizontalPodAutoscaler) -> bool {
+    let mut conditions = hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == SCALED_TO_ZERO && condition.status == "True")
+}
+
 pub fn course(hpa: &HorizontalPodAutoscaler, scale: &Scale) -> Course {
     let Bounds { min, max, current } = bounds(hpa, scale);
-    if current == 0 {
+    if current == 0 && !is_scaled_to_zero(hpa) {
         Course::Disabled
     } else if current > max {
         Course::Back(max, "Current number of replicas above Spec.MaxReplicas")
@@ -138,6 +146,12 @@ impl Draft {
         condition.message = Some(message.to_owned());
     }
 
+    fn clear_scaled_to_zero(&mut self, hpa: &HorizontalPodAutoscaler) {
+        if is_scaled_to_zero(hpa) {
+            self.condition(SCALED_TO_ZERO, false, "NotScaledToZero", "the HPA controller did not scale the workload to zero");
+        }
+    }
+
     /// Nothing can be told about the number: it stays.
     fn stay(mut self, current: i32, metrics: Vec<MetricStatus>) -> Plan {
         self.plan.status.current_replicas = Some(current);
@@ -186,6 +200,13 @@ pub fn plan(seen: Snapshot<'_>, settings: &Settings, now: Timestamp) -> Plan {
         },
     };
     draft.plan.status.desired_replicas = to;
+    if limits.current > 0 && to > 0 {
+        draft.clear_scaled_to_zero(hpa);
+    } else if limits.current > 0 && !is_scaled_to_zero(hpa) {
+        // The condition is stored first: if that write failed after the rescale, the target would never be scaled up again.
+        draft.condition(SCALED_TO_ZERO, true, "ScaledToZero", "the HPA controller scaled the workload to zero");
+        return draft.stay(limits.current, metrics);
+    }
     draft.plan.rescale = (to != limits.current).then_some(Rescale { from: limits.current, to, why });
     draft.stay(limits.current, metrics)
 }
@@ -296,6 +317,9 @@ pub fn settle(mut plan: Plan, outcome: Result<(), String>, old: &HorizontalPodAu
             draft.condition("AbleToScale", true, "SucceededRescale", &message);
             let text = format!("New size: {to}; reason: {why}");
             draft.plan.notes.push(Note { kind: EventType::Normal, reason: "SuccessfulRescale", text });
+            if to > 0 {
+                draft.clear_scaled_to_zero(old);
+            }
             draft.plan.memory.scaled(from, to, now);
             draft.plan.status.last_scale_time = Some(in_seconds(now));
         }

@@ -10,7 +10,9 @@ use super::{NOT_NEGATIVE, POSITIVE, each, not_supported_sorted, one_of_present, 
 pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &HorizontalPodAutoscalerSpec) {
     let min = spec.min_replicas.unwrap_or(1);
     let max_path = path.child("maxReplicas");
-    if min < 1 {
+    // Other metrics need running pods. The API server checks the HPAScaleToZero feature gate.
+    let can_scale_from_zero = spec.metrics.iter().flatten().any(|metric| matches!(metric.type_.as_str(), "Object" | "External"));
+    if min < 0 || (min == 0 && !can_scale_from_zero) {
         errors.invalid(&path.child("minReplicas"), min, "must be greater than or equal to 1");
     }
     match spec.max_replicas {
@@ -25,6 +27,9 @@ pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &HorizontalPodAutoscale
     reference(errors, &path.child("scaleTargetRef"), &spec.scale_target_ref, is_core);
     for (index, metric) in spec.metrics.iter().flatten().enumerate() {
         self::metric(errors, &path.child("metrics").index(index), metric);
+    }
+    if min == 0 && !can_scale_from_zero {
+        errors.forbidden(&path.child("metrics"), "must specify at least one Object or External metric to support scaling to zero replicas");
     }
     if let Some(behavior) = &spec.behavior {
         let path = path.child("behavior");

@@ -183,3 +183,36 @@ fn a_target_that_is_not_there() {
     let expected = "the HPA controller was unable to get the target's current scale: deployments.apps \"web\" not found";
     assert_eq!(message(&planned, "AbleToScale"), expected);
 }
+
+/// A queue consumer with `minReplicas: 0`, and the status from its previous sync.
+fn consumer(target: &Value, replicas: usize, messages: i64, previous: Option<&Plan>) -> Case {
+    let rules = json!({"stabilizationWindowSeconds": 0, "policies": [{"type": "Pods", "value": 4, "periodSeconds": 15}]});
+    let spec = json!({"minReplicas": 0, "behavior": {"scaleUp": rules, "scaleDown": rules},
+        "metrics": [{"type": "External", "external": {"metric": {"name": "queue"}, "target": target}}]});
+    let mut case = case(&vec![0; replicas], spec);
+    case.answers = vec![Ok(Values::Total(messages * 1000))];
+    case.hpa.status = previous.map(|plan| plan.status.clone());
+    case
+}
+
+#[test]
+fn scales_to_zero_and_back() {
+    let to = |plan: &Plan| plan.rescale.as_ref().map(|rescale| rescale.to);
+    let is_marked = |plan: &Plan| conditions(plan).contains(&"ScaledToZero True ScaledToZero".into());
+    for target in [json!({"type": "Value", "value": "10"}), json!({"type": "AverageValue", "averageValue": "10"})] {
+        assert_eq!(to(&consumer(&target, 0, 20, None).plan()), None, "a target that a user stopped stays stopped");
+        let marked = consumer(&target, 1, 0, None).plan();
+        assert_eq!((to(&marked), is_marked(&marked)), (None, true), "the condition is stored before the rescale");
+
+        let next = |replicas, messages| consumer(&target, replicas, messages, Some(&marked));
+        assert_eq!([next(1, 0), next(0, 0), next(0, 20)].map(|case| to(&case.plan())), [Some(0), None, Some(2)]);
+        assert!(!is_marked(&next(1, 10).plan()), "the load returned before the rescale");
+        let busy = next(0, 20);
+        assert!(is_marked(&settle(busy.plan(), Err("refused".into()), &busy.hpa, now())));
+        assert!(!is_marked(&settle(busy.plan(), Ok(()), &busy.hpa, now())));
+
+        let mut raised = next(0, 0);
+        raised.hpa.spec.min_replicas = Some(3);
+        assert_eq!(to(&raised.plan()), Some(3));
+    }
+}
