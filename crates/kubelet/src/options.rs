@@ -39,6 +39,7 @@ use crate::shutdown::{self, Stage};
 use crate::source::url;
 
 const TOKENS_FOR_PLUGINS: &str = "KubeletServiceAccountTokenForCredentialProviders";
+const VOLUME_HEALTH: &str = "CSIVolumeHealth";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -117,6 +118,7 @@ pub struct Settings {
     pub node_labels: BTreeMap<String, String>,
     /// Somebody else tells the node's addresses.
     pub in_cloud: bool,
+    pub monitors_volume_health: bool,
     pub resolv_conf: PathBuf,
     pub tls_limits: pki::tls::Limits,
     /// As set; the runtime's word counts more.
@@ -187,6 +189,7 @@ impl Options {
             cert_dir: self.cert_dir.clone().unwrap_or_else(|| root_dir.join("pki")),
             root_dir,
             node_labels: labels(&self.node_labels)?,
+            monitors_volume_health: features.has(VOLUME_HEALTH),
             in_cloud: provider == "external",
             resolv_conf: config.resolv_conf.clone().unwrap_or_else(crate::pod::resolver::default_file),
             tls_limits: pki::tls::Limits::of_flags(&config.tls_min_version, &config.tls_cipher_suites)
@@ -215,7 +218,7 @@ impl Options {
 fn features(config: &KubeletConfiguration) -> Result<Features, ConfigError> {
     let given: Vec<String> = config.feature_gates.iter().map(|(name, is_on)| format!("{name}={is_on}")).collect();
     let features = Features::parse(&given).map_err(|cause| ConfigError::Invalid(format!("featureGates: {cause}")))?;
-    let acting: Vec<&str> = validation::GATES.iter().copied().chain([TOKENS_FOR_PLUGINS]).collect();
+    let acting: Vec<&str> = validation::GATES.iter().copied().chain([TOKENS_FOR_PLUGINS, VOLUME_HEALTH]).collect();
     let idle = features.idle(&acting);
     if !idle.is_empty() {
         tracing::info!(features = idle.join(","), "these feature gates have no effect on the kubelet");

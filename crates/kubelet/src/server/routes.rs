@@ -53,6 +53,9 @@ fn percent_decode(text: &str) -> String {
 impl Routes {
     pub fn new(context: Arc<Context>, workers: Workers) -> Self {
         let stats = stats::Stats::new(context.clone(), workers.clone());
+        if context.settings.monitors_volume_health {
+            context.tasks.spawn("volume-health", stats.clone().monitor_volume_health());
+        }
         Self { context, workers, stats, readings: Arc::default() }
     }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use client::EventType;
 use container_api::cri as pb;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -176,6 +177,20 @@ impl Stats {
         let question = |pod: &str, volume: &str| crate::csi::usage::question(&self.context, pod, volume);
         let volumes = all.iter().flat_map(|shared| volumes::of_pod(&shared.pod(), &shared.runtime(), &question)).collect();
         self.gauges.measure(volumes, Disk::of)
+    }
+
+    /// Records an event for each abnormal volume, whether or not anything scrapes the metrics.
+    pub async fn monitor_volume_health(self) {
+        loop {
+            tokio::time::sleep(volumes::DRIVER_PERIOD).await;
+            let this = self.clone();
+            let volumes = run_blocking(move || this.claimed()).await;
+            for pod in self.workers.all().iter().map(|shared| shared.pod()) {
+                for message in volumes.iter().filter(|volume| volume.pod == uid(&pod)).filter_map(VolumeUse::health_warning) {
+                    self.context.event(&pod, None, EventType::Warning, "VolumeConditionAbnormal", message);
+                }
+            }
+        }
     }
 
     async fn measure(&self, disks: Option<Disks>, with_links: bool) -> Result<Summary, String> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::core::v1::{Pod, Volume};
 use base::scrape::{Family, Kind, labels};
 use parking_lot::{Condvar, Mutex};
+use plugins::csi::VolumeCondition;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -19,7 +20,7 @@ use crate::runtime::RuntimePod;
 /// How long a request waits for measurements, all of them together.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A driver is not asked more often, as by upstream's kubelet: some count files or call a cloud.
-const DRIVER_PERIOD: Duration = Duration::from_secs(60);
+pub const DRIVER_PERIOD: Duration = Duration::from_secs(60);
 
 pub struct VolumeUse {
     /// The uid.
@@ -32,6 +33,7 @@ pub struct VolumeUse {
     /// Its driver knows better than its file system.
     question: Option<Question>,
     disk: Disk,
+    condition: Option<VolumeCondition>,
 }
 
 /// By a pod's uid and its name for a volume.
@@ -51,6 +53,7 @@ pub fn of_pod(pod: &Pod, runtime: &RuntimePod, drivers: Drivers<'_>) -> Vec<Volu
             name: volume.name.clone(),
             namespace: namespace(pod).to_owned(),
             disk: Disk::default(),
+            condition: None,
         })
     });
     found.collect()
@@ -60,7 +63,7 @@ pub fn of_pod(pod: &Pod, runtime: &RuntimePod, drivers: Drivers<'_>) -> Vec<Volu
 struct Gauge {
     folder: String,
     /// What the last measurement that ended has found.
-    disk: Option<Disk>,
+    measured: Option<(Disk, Option<VolumeCondition>)>,
     /// Or why it has found nothing.
     fault: Option<String>,
     /// The next one is not begun before.
@@ -100,9 +103,10 @@ impl Gauges {
         _ = self.ended.wait_while_for(&mut all, |all| all.iter().any(|gauge| gauge.is_busy && !gauge.is_late), PATIENCE);
         all.iter_mut().for_each(|gauge| gauge.is_late = gauge.is_busy);
         volumes.retain_mut(|volume| {
-            let found = all.iter().find(|gauge| gauge.folder == volume.folder).and_then(|gauge| gauge.disk);
-            volume.disk = found.unwrap_or_default();
-            found.is_some()
+            let found = all.iter().find(|gauge| gauge.folder == volume.folder).and_then(|gauge| gauge.measured.clone());
+            let Some(found) = found else { return false };
+            (volume.disk, volume.condition) = found;
+            true
         });
         volumes
     }
@@ -110,14 +114,14 @@ impl Gauges {
     fn read(&self, folder: String, question: Option<Question>, look: Look) {
         let found = match question {
             Some(ask) => ask(),
-            None => look(Path::new(&folder)).map_err(|error| error.to_string()),
+            None => look(Path::new(&folder)).map(|disk| (disk, None)).map_err(|error| error.to_string()),
         };
-        let (disk, fault) = (found.as_ref().ok().copied(), found.err());
+        let (measured, fault) = (found.as_ref().ok().cloned(), found.err());
         if let Some(gauge) = self.all.lock().iter_mut().find(|gauge| gauge.folder == folder) {
             if let Some(cause) = fault.as_ref().filter(|_| gauge.fault.is_none()) {
                 tracing::warn!(folder, cause, "cannot measure a volume; omitting it from the stats");
             }
-            *gauge = Gauge { folder, disk, fault, rests_until: gauge.rests_until, ..Gauge::default() };
+            *gauge = Gauge { folder, measured, fault, rests_until: gauge.rests_until, ..Gauge::default() };
         }
         self.ended.notify_all();
     }
@@ -140,9 +144,19 @@ fn folder<'r>(pod: &Pod, runtime: &'r RuntimePod, volume: &str) -> Option<&'r st
 impl VolumeUse {
     pub fn summary(&self, at: &str) -> Value {
         let disk = &self.disk;
-        json!({"time": at, "name": self.name, "pvcRef": {"name": self.claim, "namespace": self.namespace}, "availableBytes": disk.available,
+        let mut summary = json!({"time": at, "name": self.name, "pvcRef": {"name": self.claim, "namespace": self.namespace}, "availableBytes": disk.available,
             "capacityBytes": disk.capacity, "usedBytes": disk.used, "inodes": disk.inodes,
-            "inodesFree": disk.inodes_free, "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free)})
+            "inodesFree": disk.inodes_free, "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free)});
+        if let Some(condition) = &self.condition {
+            summary["volumeHealthStats"] = json!({"abnormal": condition.abnormal});
+        }
+        summary
+    }
+
+    /// The event message for a volume that its driver reports as abnormal.
+    pub fn health_warning(&self) -> Option<String> {
+        let condition = self.condition.as_ref().filter(|condition| condition.abnormal)?;
+        Some(format!("Volume {}: {}", self.name, condition.message))
     }
 }
 
@@ -158,16 +172,23 @@ pub fn metrics(volumes: &[VolumeUse], out: &mut String) {
         ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |disk| disk.used),
     ];
     for (name, help, count) in families {
-        let mut family = Family::new(name, Kind::GAUGE, help);
-        for (index, volume) in volumes.iter().enumerate() {
-            let is_same = |other: &VolumeUse| (&other.namespace, &other.claim) == (&volume.namespace, &volume.claim);
-            if !volumes[..index].iter().any(is_same) {
-                let labels = labels(&[("namespace", &volume.namespace), ("persistentvolumeclaim", &volume.claim)]);
-                family.add(&labels, count(&volume.disk) as f64);
-            }
-        }
-        family.write(out);
+        write_gauge(name, help, volumes, |volume| Some(count(&volume.disk)), out);
     }
+    if volumes.iter().any(|volume| volume.condition.is_some()) {
+        let abnormal = |volume: &VolumeUse| Some(volume.condition.as_ref()?.abnormal.into());
+        write_gauge("kubelet_volume_stats_health_status_abnormal", "1 if the volume is unhealthy, otherwise 0", volumes, abnormal, out);
+    }
+}
+
+fn write_gauge(name: &str, help: &str, volumes: &[VolumeUse], value: impl Fn(&VolumeUse) -> Option<u64>, out: &mut String) {
+    let mut family = Family::new(name, Kind::GAUGE, help);
+    for (index, volume) in volumes.iter().enumerate() {
+        let is_same = |other: &VolumeUse| (&other.namespace, &other.claim) == (&volume.namespace, &volume.claim);
+        if let Some(value) = value(volume).filter(|_| !volumes[..index].iter().any(is_same)) {
+            family.add(&labels(&[("namespace", &volume.namespace), ("persistentvolumeclaim", &volume.claim)]), value as f64);
+        }
+    }
+    family.write(out);
 }
 
 #[cfg(test)]
@@ -212,6 +233,7 @@ mod tests {
             claim: claim.into(),
             folder: claim.into(),
             question: None,
+            condition: None,
             disk,
         }
     }
@@ -270,12 +292,27 @@ mod tests {
             serde_json::from_value(json!({"spec": {"volumes": [{"name": "device", "persistentVolumeClaim": {"claimName": "c"}}],
             "containers": [{"name": "a", "volumeDevices": [{"name": "device", "devicePath": "/dev/x"}]}]}}))
             .unwrap();
-        let question: Question = Arc::new(|| Ok(Disk { capacity: 7 + ASKED.fetch_add(1, Ordering::SeqCst) as u64, ..Disk::default() }));
+        let question: Question =
+            Arc::new(|| Ok((Disk { capacity: 7 + ASKED.fetch_add(1, Ordering::SeqCst) as u64, ..Disk::default() }, None)));
         let gauges = Arc::new(Gauges::default());
         for _ in 0..2 {
             let volumes = of_pod(&pod, &RuntimePod::default(), &|_, _| Some(("/target".into(), question.clone())));
             assert_eq!(gauges.measure(volumes, Disk::of)[0].disk.capacity, 7);
         }
+    }
+
+    #[test]
+    fn volume_health_is_reported() {
+        let volumes = [("bad", Some(true)), ("good", Some(false)), ("unknown", None)].map(|(claim, abnormal)| VolumeUse {
+            condition: abnormal.map(|abnormal| VolumeCondition { abnormal, message: "I/O error".into() }),
+            ..a_volume(claim, Disk::default())
+        });
+        let mut text = String::new();
+        metrics(&volumes, &mut text);
+        let prefix = "kubelet_volume_stats_health_status_abnormal{namespace=\"n\",persistentvolumeclaim=";
+        assert_eq!(text.lines().filter_map(|line| line.strip_prefix(prefix)).collect::<Vec<_>>(), ["\"bad\"} 1", "\"good\"} 0"]);
+        assert_eq!(volumes[0].summary("t")["volumeHealthStats"]["abnormal"], true);
+        assert_eq!(volumes.iter().filter_map(VolumeUse::health_warning).collect::<Vec<_>>(), ["Volume v: I/O error"]);
     }
 
     #[test]
