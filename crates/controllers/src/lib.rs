@@ -25,6 +25,7 @@ mod frame;
 mod garbagecollector;
 mod horizontalpodautoscaling;
 mod job;
+mod leaderelection;
 mod localpath;
 mod manager;
 mod namespace;

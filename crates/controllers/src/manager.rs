@@ -33,6 +33,7 @@ use crate::frame::{Controller, Metrics, run};
 use crate::garbagecollector::GarbageCollector;
 use crate::horizontalpodautoscaling::{self, HorizontalPodAutoscaling};
 use crate::job::JobController;
+use crate::leaderelection::LeaderElection;
 use crate::namespace::NamespaceController;
 use crate::nodedns::NodeDns;
 use crate::nodeipam::{NodeIpam, RangeError, Ranges};
@@ -300,6 +301,7 @@ impl ControllerManager {
             DeviceTaintEviction::new(&context, has("DRADeviceTaintRules"))
         });
         starter.start("resourcepoolstatusrequest-controller", 1, || DevicePools::new(&context));
+        starter.start("leader-election-controller", 2, || LeaderElection::new(&context));
         starter.start("ttl-controller", 1, || Ttl::new(&context));
         starter.start("persistentvolumeclaim-protection-controller", 1, || ClaimProtection::new(&context));
         starter.start("persistentvolume-protection-controller", 1, || VolumeProtection::new(&context));

@@ -7,6 +7,8 @@ use api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, State
 use api::autoscaling::v2::HorizontalPodAutoscaler;
 use api::batch::v1::{CronJob, Job};
 use api::certificates::v1::CertificateSigningRequest;
+use api::coordination::v1::Lease;
+use api::coordination::v1beta1::LeaseCandidate;
 use api::core::v1::{
     ConfigMap, Endpoints, Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController, ResourceQuota,
     Secret, Service, ServiceAccount,
@@ -52,10 +54,16 @@ async fn cluster() -> Cluster {
 
 /// A cluster that has objects before its controllers start.
 async fn cluster_with(prepare: impl AsyncFnOnce(&Client)) -> Cluster {
+    cluster_with_gate(None, prepare).await
+}
+
+async fn cluster_with_gate(gate: Option<&str>, prepare: impl AsyncFnOnce(&Client)) -> Cluster {
+    let feature_gates = Vec::from_iter(gate.map(|gate| format!("{gate}=true")));
+    let runtime_config = Vec::from_iter(gate.map(|_| "api/beta=true".to_owned()));
     base::logging::init(0);
     let tasks = Tasks::new();
     let engine = store::Engine::in_memory(store::EngineOptions::default(), &tasks);
-    let mut options = apiserver::Options::default();
+    let mut options = apiserver::Options { feature_gates: feature_gates.clone(), runtime_config, ..Default::default() };
     options.auth.authorization_mode = vec!["Node".into(), "RBAC".into()];
     let server = apiserver::ApiServer::new(options, Arc::new(engine)).expect("a server");
     server.start(&tasks).await.expect("it starts");
@@ -76,7 +84,7 @@ async fn cluster_with(prepare: impl AsyncFnOnce(&Client)) -> Cluster {
     let certificate = format!("--cluster-signing-cert-file={}", certificate.display());
     let key = format!("--cluster-signing-key-file={}", key.display());
     let flags = ["test", "--leader-elect=true", "--allocate-node-cidrs", "--cluster-cidr=10.244.0.0/16", &certificate, &key, &accounts];
-    let options = Command::try_parse_from(flags).expect("flags").options;
+    let options = Options { feature_gates, ..Command::try_parse_from(flags).expect("flags").options };
     let manager = ControllerManager::new(options, clients, "test", &mut Registry::default()).expect("options");
     let running = manager.with_root_ca("CA".into()).run(tasks.clone());
     tasks.spawn("controller manager", async move {
@@ -950,4 +958,20 @@ async fn dependents_of_an_unobserved_owner_are_collected() {
     assert!(survives().await);
     cluster.api::<Event>().delete("owner", &DeleteParams::default()).await.expect("the owner exists");
     assert!(!survives().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lease_goes_to_a_candidate_that_responds() {
+    let cluster = cluster_with_gate(Some("CoordinatedLeaderElection"), async |_| {}).await;
+    for (name, version) in [("dead_1", "1.35.0"), ("live_1", "1.36.0")] {
+        let spec = json!({"leaseName": "app", "binaryVersion": version, "emulationVersion": version, "strategy": "OldestEmulationVersion"});
+        cluster.create::<LeaseCandidate>(json!({"metadata": {"name": name}, "spec": spec})).await;
+    }
+    wait_for("one is elected and the other deleted", async || {
+        let renewal = Patch::Merge(json!({"spec": {"renewTime": api::meta::v1::MicroTime(base::clock::now())}}));
+        cluster.api::<LeaseCandidate>().patch("live_1", &PatchParams::default(), &renewal).await.expect("renewed");
+        let holder = cluster.api::<Lease>().get("app").await.ok().and_then(|lease| lease.spec?.holder_identity);
+        holder.as_deref() == Some("live_1") && cluster.count::<LeaseCandidate>().await == 1
+    })
+    .await;
 }

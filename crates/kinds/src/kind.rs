@@ -22,6 +22,8 @@ pub enum NameRule {
     DnsLabel,
     /// Any path segment (no `/`, `%`, not `.` or `..`): RBAC kinds.
     PathSegment,
+    /// LeaseCandidates, which are named after identities such as `HOST_UUID`.
+    ConfigMapKey,
 }
 
 /// A subresource of a row, as discovery lists it.

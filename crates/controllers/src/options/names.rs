@@ -26,6 +26,8 @@ pub const CONTROLLERS: &[&str] = &[
     "horizontal-pod-autoscaler-controller",
     "job-controller",
     "kube-apiserver-serving-clustertrustbundle-publisher-controller",
+    // Upstream runs it in the API server.
+    "leader-election-controller",
     "legacy-serviceaccount-token-cleaner-controller",
     "namespace-controller",
     "node-ipam-controller",
@@ -64,6 +66,7 @@ pub const CONTROLLERS: &[&str] = &[
 /// Those that there are with a feature only, by their feature gates.
 pub const GATED: &[(&str, &[&str])] = &[
     ("kube-apiserver-serving-clustertrustbundle-publisher-controller", &["ClusterTrustBundle"]),
+    ("leader-election-controller", &["CoordinatedLeaderElection"]),
     ("podcertificaterequest-cleaner-controller", &["PodCertificateRequest"]),
     ("podgroup-protection-controller", &["GenericWorkload"]),
     ("resourcepoolstatusrequest-controller", &["DRAResourcePoolStatus"]),

@@ -18,6 +18,7 @@ pub fn name_problems(rule: NameRule, name: &str) -> Vec<String> {
         NameRule::DnsSubdomain => names::dns_subdomain(name),
         NameRule::DnsLabel => names::dns_label(name),
         NameRule::PathSegment => names::path_segment(name),
+        NameRule::ConfigMapKey => names::config_map_key(name),
     }
 }
 

@@ -6,7 +6,6 @@ pub mod labels;
 mod pods;
 mod pods_of;
 pub mod storage;
-mod unfinished;
 pub mod volumes;
 
 use crate::row::{Object, Row};
@@ -25,8 +24,5 @@ pub fn of(row: &dyn Row, object: &dyn Object, old: Option<&dyn Object>) -> Vec<S
         }
     }
     found.extend(row.warnings(object, old));
-    if old.is_none_or(|old| row.spec_changed(object, old)) {
-        unfinished::warn(row.info(), &mut found);
-    }
     found
 }

@@ -325,6 +325,11 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
 /// Those of controllers that there are with a feature only.
 const GATED: &[(&str, &str, &[Rule])] = &[
     (
+        "CoordinatedLeaderElection",
+        "leader-election-controller",
+        &[on("create update", "coordination.k8s.io", "leases"), on("delete update", "coordination.k8s.io", "leasecandidates")],
+    ),
+    (
         "GenericWorkload",
         "podgroup-protection-controller",
         &[on("get list update watch", "scheduling.k8s.io", "podgroups"), on(READ, "core", "pods")],

@@ -1,15 +1,16 @@
 //! LeaseCandidate.
 
 use api::coordination::v1beta1::LeaseCandidate;
-use api::{FieldErrors, Path};
+use api::{FieldErrors, Path, names};
 
-use crate::kind::{Kind, KindInfo};
-use crate::validation::{one_of, required};
+use crate::kind::{Kind, KindInfo, NameRule};
+use crate::validation::{immutable, one_of, required, required_text};
 
 impl Kind for LeaseCandidate {
     const INFO: KindInfo = KindInfo {
         singular: "leasecandidate",
         schema: "io.k8s.api.coordination.v1beta1.LeaseCandidate",
+        name_rule: NameRule::ConfigMapKey,
         create_on_update: true,
         unconditional_update: false,
         ..KindInfo::of::<Self>()
@@ -31,7 +32,15 @@ impl Kind for LeaseCandidate {
         {
             errors.invalid(&path.child("binaryVersion"), &spec.binary_version, "must be greater than or equal to `emulationVersion`");
         }
-        one_of(errors, &path.child("strategy"), Some(&spec.strategy), &["OldestEmulationVersion"]);
+        if spec.strategy.contains('/') {
+            required_text(errors, &path.child("strategy"), &spec.strategy, names::qualified_name);
+        } else {
+            one_of(errors, &path.child("strategy"), Some(&spec.strategy), &["OldestEmulationVersion"]);
+        }
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+        immutable(errors, &Path::new("spec").child("leaseName"), &self.spec.lease_name, &old.spec.lease_name);
     }
 }
 
