@@ -1,3 +1,5 @@
+//! Elections, preemption and the expiry of candidates.
+
 use serde_json::json;
 
 use super::*;
