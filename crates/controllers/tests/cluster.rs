@@ -671,6 +671,9 @@ async fn a_quota_holds_pods_back_until_there_is_room() {
     wait_for("what was there", async || used("configmaps").await == "1" && used("services").await == "1").await;
 
     let second: ResourceQuota = serde_json::from_value(json!({"metadata": {"name": "second"}, "spec": {}})).expect("a quota");
+    // Admission reads quotas from a cache, which may be behind the reads above.
+    let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+    wait_for("admission sees the quota", async || quotas.create(&dry_run, &second).await.is_err()).await;
     let refused = quotas.create(&PostParams::default(), &second).await.expect_err("one quota is allowed").to_string();
     assert!(refused.contains("exceeded quota: small, requested: resourcequotas=1"), "{refused}");
 
