@@ -43,9 +43,12 @@ pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     Ok(file)
 }
 
-/// Writes in place, without syncing.
+/// Writes in place, without syncing. The file is never emptied first, because running containers may have it mounted.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    create(path, mode)?.write_all(content)
+    let mut file = File::options().write(true).create(true).truncate(false).mode(mode).open(path)?;
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.write_all(content)?;
+    file.set_len(content.len() as u64)
 }
 
 /// Replaces a state file atomically and durably, unless it is up to date.

@@ -45,7 +45,7 @@ impl FileJob {
     }
 }
 
-/// Shared with nothing outside the pod, so a plain write in place (containers have this inode mounted) is enough.
+/// In place, because the pod's other containers have this inode mounted.
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
     if let Some(parent) = path.parent() {
@@ -86,6 +86,23 @@ pub fn hosts_of_pod(ips: &[String], host: &str, domain: &str, pod: &Pod) -> Stri
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn running_containers_never_see_an_empty_hosts_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, mounted) = (directory.path().join("etc-hosts"), directory.path().join("mounted"));
+        let start_container = |hosts: &str| FileJob::Write { path: path.clone(), bytes: hosts.into(), mode: 0o644 }.run().unwrap();
+        start_container("127.0.0.1 localhost\n");
+        std::fs::hard_link(&path, &mounted).unwrap();
+        std::thread::scope(|scope| {
+            let starts = scope.spawn(|| (0..2000).for_each(|_| start_container("127.0.0.1 localhost\n")));
+            while !starts.is_finished() {
+                assert_eq!(std::fs::read_to_string(&mounted).unwrap(), "127.0.0.1 localhost\n");
+            }
+        });
+        start_container("::1 shorter\n");
+        assert_eq!(std::fs::read_to_string(&mounted).unwrap(), "::1 shorter\n");
+    }
 
     #[test]
     fn hosts_files() {
