@@ -53,7 +53,9 @@ pub struct Csi {
 
 impl Csi {
     pub fn new(objects: Informer<CSIDriver>, node: &Informer<Node>, root: &Path) -> Arc<Self> {
-        let records = record::all(root);
+        // One damaged pod directory must not keep the node from starting.
+        let warn = |error: &String| tracing::warn!(error, "cannot reconstruct a pod's CSI volumes");
+        let records: Vec<_> = record::scan(root).into_iter().filter_map(|record| record.inspect_err(warn).ok()).collect();
         let states = records.iter().map(|(uid, record)| ((uid.clone(), record.name.clone()), MountState::Uncertain)).collect();
         let in_use = records.into_iter().filter(|(_, record)| !record.attachment.is_empty()).map(|(_, record)| record.unique_name());
         let csi = Arc::new(Self {

@@ -171,15 +171,16 @@ impl Mount<'_> {
     }
 
     /// The volume's records on this node, with their pods' UIDs.
-    async fn records(&self) -> Vec<(String, Record)> {
+    async fn records(&self) -> Result<Vec<(String, Record)>, String> {
         let root = self.context.settings.root_dir.clone();
-        let mut records = run_blocking(move || super::record::all(&root)).await;
+        let mut records = run_blocking(move || super::record::all(&root)).await?;
         records.retain(|(_, record)| record.is_same_volume(&self.source.record));
-        records
+        Ok(records)
     }
 
     async fn may_be_published(&self) -> bool {
-        self.records().await.iter().any(|(pod, record)| self.context.csi.state(pod, record) != MountState::NotMounted)
+        let Ok(records) = self.records().await else { return true };
+        records.iter().any(|(pod, record)| self.context.csi.state(pod, record) != MountState::NotMounted)
     }
 
     /// The scheduler's check misses pods that set `nodeName`, and pods that were deleted by force but still run. Needs the volume's lock.
@@ -188,7 +189,7 @@ impl Mount<'_> {
             return Ok(());
         }
         // The first record owns the volume even before it is mounted, because a restarted kubelet cannot tell the difference.
-        let records = self.records().await;
+        let records = self.records().await?;
         if records.is_empty() || records.iter().any(|(pod, _)| pod == uid(self.pod)) {
             return Ok(());
         }

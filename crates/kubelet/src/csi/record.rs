@@ -67,23 +67,62 @@ impl Record {
     }
 }
 
-/// Of one pod. A file that cannot be read is as good as none: nothing was mounted before it was whole.
-pub fn of_pod(root: &Path, pod_uid: &str) -> Vec<Record> {
-    let folder = paths::volume(root, pod_uid, PLUGIN, "");
-    let entries = std::fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
-    entries.filter_map(|entry| serde_json::from_slice(&std::fs::read(entry.path().join(FILE)).ok()?).ok()).collect()
+/// Only a missing path counts as empty. After any other error, such as running out of file descriptors, the volume may be in use.
+fn or_empty<T: Default>(path: &Path, read: io::Result<T>) -> Result<T, String> {
+    match read {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(T::default()),
+        other => other.map_err(|error| format!("reading {}: {error}", path.display())),
+    }
 }
 
-/// Of all pods of this kubelet, each with the pod's UID.
-pub fn all(root: &Path) -> Vec<(String, Record)> {
-    let pods = std::fs::read_dir(paths::pods(root)).into_iter().flatten().filter_map(Result::ok);
-    let of = |uid: String| of_pod(root, &uid).into_iter().map(move |record| (uid.clone(), record));
-    pods.flat_map(|entry| of(entry.file_name().to_string_lossy().into_owned())).collect()
+fn entries(directory: &Path) -> Result<Vec<std::fs::DirEntry>, String> {
+    or_empty(directory, std::fs::read_dir(directory).and_then(Iterator::collect))
+}
+
+/// The records of one pod. An incomplete file is skipped, because nothing is mounted before the record is written.
+pub fn of_pod(root: &Path, pod_uid: &str) -> Result<Vec<Record>, String> {
+    let mut records = Vec::new();
+    for entry in entries(&paths::volume(root, pod_uid, PLUGIN, ""))? {
+        let path = entry.path().join(FILE);
+        records.extend(serde_json::from_slice::<Record>(&or_empty(&path, std::fs::read(&path))?));
+    }
+    Ok(records)
+}
+
+/// The records of all pods with their UIDs, and an error for each pod that cannot be read.
+pub fn scan(root: &Path) -> Vec<Result<(String, Record), String>> {
+    let read = |uid: String| match of_pod(root, &uid) {
+        Ok(records) => records.into_iter().map(|record| Ok((uid.clone(), record))).collect(),
+        Err(error) => vec![Err(error)],
+    };
+    match entries(&paths::pods(root)) {
+        Ok(pods) => pods.iter().flat_map(|pod| read(pod.file_name().to_string_lossy().into_owned())).collect(),
+        Err(error) => vec![Err(error)],
+    }
+}
+
+/// Fails unless the list is complete.
+pub fn all(root: &Path) -> Result<Vec<(String, Record)>, String> {
+    scan(root).into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unreadable_record_is_not_an_unused_volume() {
+        let root = tempfile::tempdir().unwrap();
+        let record = Record { name: "pv".into(), ..Record::default() };
+        record.save(root.path(), "readable").unwrap();
+        std::fs::write(root.path().join("pods/stray-file"), "").unwrap();
+        assert_eq!(all(root.path()).unwrap().len(), 1);
+        // Reading a directory fails even for root.
+        let unreadable = record.folder(root.path(), "unreadable").join(FILE);
+        std::fs::create_dir_all(&unreadable).unwrap();
+        assert!(all(root.path()).unwrap_err().contains(unreadable.to_str().unwrap()));
+        assert_eq!(scan(root.path()).into_iter().flatten().collect::<Vec<_>>(), [("readable".to_owned(), record)]);
+    }
 
     #[test]
     fn found_again() {
@@ -92,8 +131,8 @@ mod tests {
         record.save(root.path(), "one").unwrap();
         record.save(root.path(), "two").unwrap();
         std::fs::create_dir_all(root.path().join("pods/three/volumes/kubernetes.io~csi/half")).unwrap();
-        assert_eq!(of_pod(root.path(), "one"), std::slice::from_ref(&record));
-        assert_eq!(all(root.path()).len(), 2);
+        assert_eq!(of_pod(root.path(), "one").unwrap(), std::slice::from_ref(&record));
+        assert_eq!(all(root.path()).unwrap().len(), 2);
         let target = root.path().join("pods/one/volumes/kubernetes.io~csi/pv/mount");
         assert_eq!(record.target(root.path(), "one"), target);
         let staging = record.staging(root.path());

@@ -16,7 +16,7 @@ pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
     context.csi.published.lock().retain(|(pod, ..)| pod != pod_uid);
     let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
     let mut result = Ok(());
-    for record in run_blocking(move || record::of_pod(&root, &uid)).await {
+    for record in run_blocking(move || record::of_pod(&root, &uid)).await? {
         let failed = |cause| format!("UnmountVolume.TearDown failed for volume {:?} : {cause}", record.name);
         result = result.and(take(context, pod_uid, &record).await.map_err(failed));
     }
@@ -26,7 +26,7 @@ pub async fn tear_down(context: &Context, pod_uid: &str) -> Result<(), String> {
 /// Whether the pod has volumes left to unstage, but none to unpublish.
 pub async fn is_only_staged(context: &Context, pod_uid: &str) -> bool {
     let (root, uid) = (context.settings.root_dir.clone(), pod_uid.to_owned());
-    let records = run_blocking(move || record::of_pod(&root, &uid)).await;
+    let Ok(records) = run_blocking(move || record::of_pod(&root, &uid)).await else { return false };
     !records.is_empty() && records.iter().all(|record| context.csi.state(pod_uid, record) == MountState::NotMounted)
 }
 
@@ -44,11 +44,9 @@ async fn take(context: &Context, pod_uid: &str, record: &Record) -> Result<(), S
         context.csi.set_state(pod_uid, record, MountState::NotMounted);
     }
     let folder = record.folder(root, pod_uid);
-    let last = {
-        let (root, uid, record) = (root.clone(), pod_uid.to_owned(), record.clone());
-        run_blocking(move || !record::all(&root).iter().any(|(other, used)| *other != uid && used.is_same_volume(&record))).await
-    };
-    if last {
+    let root = root.clone();
+    let records = run_blocking(move || record::all(&root)).await?;
+    if !records.iter().any(|(other, used)| other != pod_uid && used.is_same_volume(record)) {
         leave_node(context, record).await?;
     }
     run_blocking(move || remove(&folder)).await
