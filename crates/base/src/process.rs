@@ -1,11 +1,12 @@
-//! What the kernel counts of this process, under the names of Prometheus' client libraries. Reads /proc only; what cannot be read is left out.
+//! The resource usage of processes, from /proc. Metrics have the names of Prometheus' client libraries, and omit what cannot be read.
 
 use std::fs;
+use std::time::Duration;
 
 use crate::scrape::{Family, Kind};
 
 /// What the kernel counts processor time in, on every architecture that Linux still has.
-const TICKS_PER_SECOND: f64 = 100.0;
+const TICK_MS: u64 = 10;
 
 pub struct Measure {
     pub name: &'static str,
@@ -15,7 +16,7 @@ pub struct Measure {
 }
 
 pub fn measures() -> Vec<Measure> {
-    let (cpu, started) = times().unzip();
+    let (cpu, started) = usage("self").map(|usage| (usage.cpu.as_secs_f64(), usage.started.as_secs_f64())).unzip();
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |key: &str| field(&status, key).map(|kib| kib as f64 * 1024.0);
     let open = fs::read_dir("/proc/self/fd").map(|files| files.count() as f64).ok();
@@ -48,19 +49,39 @@ fn field(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
-/// Processor time and time of the start, both in seconds.
-fn times() -> Option<(f64, f64)> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    let boot = field(&fs::read_to_string("/proc/stat").ok()?, "btime")?;
-    let (user, kernel, started) = parse_stat(&stat)?;
-    Some(((user + kernel) as f64 / TICKS_PER_SECOND, boot as f64 + started as f64 / TICKS_PER_SECOND))
+/// The usage of one process, without its children.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub cpu: Duration,
+    /// Since the Unix epoch.
+    pub started: Duration,
+    pub resident_bytes: u64,
+    pub anonymous_bytes: u64,
+    pub minor_page_faults: u64,
+    pub major_page_faults: u64,
 }
 
-/// The fields utime, stime and starttime of proc(5), in ticks; the name before them may hold anything.
-fn parse_stat(stat: &str) -> Option<(u64, u64, u64)> {
+/// `process` is a PID or `self`.
+pub fn usage(process: &str) -> Option<Usage> {
+    let read = |name: &str| fs::read_to_string(format!("/proc/{process}/{name}")).ok();
+    let boot = field(&fs::read_to_string("/proc/stat").ok()?, "btime")?;
+    parse_usage(&read("stat")?, &read("status")?, Duration::from_secs(boot))
+}
+
+fn parse_usage(stat: &str, status: &str, boot: Duration) -> Option<Usage> {
+    // The command name may contain spaces and parentheses.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse().ok();
-    Some((number(11)?, number(12)?, number(19)?))
+    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
+    let time = |at: usize| Some(Duration::from_millis(number(at)? * TICK_MS));
+    let resident_kib = field(status, "VmRSS:")?;
+    Some(Usage {
+        cpu: time(11)? + time(12)?,
+        started: boot + time(19)?,
+        resident_bytes: resident_kib * 1024,
+        anonymous_bytes: field(status, "RssAnon:").unwrap_or(resident_kib) * 1024,
+        minor_page_faults: number(7)?,
+        major_page_faults: number(9)?,
+    })
 }
 
 #[cfg(test)]
@@ -69,8 +90,11 @@ mod tests {
 
     #[test]
     fn this_process() {
-        assert_eq!(parse_stat("1 (a) b) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20"), Some((11, 12, 19)));
-        assert_eq!(parse_stat("1 (a"), None);
+        let parse = |stat| parse_usage(stat, "VmRSS:\t 3 kB\nRssAnon:\t 2 kB\n", Duration::from_secs(5));
+        let (cpu, started) = (Duration::from_millis(230), Duration::from_millis(5190));
+        let expected = Usage { cpu, started, resident_bytes: 3072, anonymous_bytes: 2048, minor_page_faults: 7, major_page_faults: 9 };
+        assert_eq!(parse("1 (a) b) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20"), Some(expected));
+        assert_eq!(parse("1 (a"), None);
         let text = text();
         for name in ["process_cpu_seconds_total", "process_start_time_seconds", "process_resident_memory_bytes", "process_open_fds"] {
             assert!(text.lines().any(|line| line.starts_with(&format!("{name} "))), "{name}: {text}");

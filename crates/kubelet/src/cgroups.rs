@@ -242,6 +242,10 @@ impl Cgroups {
         self.0.groups.usage(&self.pod_parent(pod))
     }
 
+    pub fn all_pods_usage(&self) -> io::Result<Usage> {
+        self.0.groups.usage(&self.node_root())
+    }
+
     pub fn node_usage(&self) -> io::Result<Usage> {
         self.0.groups.usage("/")
     }

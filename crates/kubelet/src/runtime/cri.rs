@@ -97,6 +97,11 @@ fn socket_path(endpoint: &str) -> Result<PathBuf, CriError> {
     if path.starts_with('/') { Ok(PathBuf::from(path)) } else { Err(CriError::Endpoint(endpoint.to_owned())) }
 }
 
+/// The process that listens on the endpoint. The kernel reports 0 for one outside our PID namespace, and 1 with socket activation.
+pub async fn server_pid(endpoint: &str) -> Option<i32> {
+    UnixStream::connect(socket_path(endpoint).ok()?).await.ok()?.peer_cred().ok()?.pid().filter(|pid| *pid > 1)
+}
+
 /// Connects at the first call.
 pub fn channel(socket: PathBuf) -> Channel {
     // Ends a pull, which has no limit, over a socket whose other end hangs. Go's gRPC servers refuse pings that come more often than every five minutes.

@@ -1,11 +1,14 @@
 //! What the node and its pods use: `/stats/summary` (kubelet/pkg/apis/stats/v1alpha1). From cgroups and the runtime, at the moment it is asked for.
 
+mod system;
+
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use client::EventType;
 use container_api::cri as pb;
+use host::cgroups::Usage;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -138,6 +141,12 @@ fn with_available(mut memory: Value, available: Option<u64>) -> Value {
     memory
 }
 
+fn memory(usage: &Usage, limit: Option<u64>, now: jiff::Timestamp) -> Value {
+    let memory = json!({"time": time(now), "usageBytes": usage.memory_bytes, "workingSetBytes": usage.working_set_bytes,
+        "rssBytes": usage.rss_bytes, "pageFaults": usage.page_faults, "majorPageFaults": usage.major_page_faults});
+    with_available(memory, limit.map(|limit| limit.saturating_sub(usage.working_set_bytes)))
+}
+
 /// `eth0`, if there is one, stands for all (cadvisorInfoToNetworkStats in pkg/kubelet/stats/helper.go).
 fn network(links: &[Link], now: jiff::Timestamp) -> Option<Value> {
     let of = |link: &Link| {
@@ -158,7 +167,9 @@ impl Stats {
 
     pub async fn summary(&self) -> Result<Summary, String> {
         let disks = Disks::measure(&self.context).await?;
-        self.measure(Some(disks), true).await
+        let mut summary = self.measure(Some(disks), true).await?;
+        summary.node["systemContainers"] = json!(self.system_containers().await);
+        Ok(summary)
     }
 
     /// CPU and memory alone: this is asked for every few seconds.
@@ -262,14 +273,12 @@ impl Stats {
         let links = groups.filter(|_| has_own_links).map(|groups| groups.links_of_pod(&group)).unwrap_or_default();
         let volumes = claimed.iter().filter(|volume| volume.pod == uid(&pod));
         let limit = pod_limit_milli(&pod, "memory").and_then(|milli| u64::try_from(milli / 1000).ok()).filter(|limit| *limit > 0);
-        let memory = json!({"time": time(now), "usageBytes": usage.memory_bytes, "workingSetBytes": usage.working_set_bytes,
-            "rssBytes": usage.rss_bytes, "pageFaults": usage.page_faults, "majorPageFaults": usage.major_page_faults});
         let mut used = PodUse {
             pod_ref: json!({"name": name(&pod), "namespace": namespace(&pod), "uid": uid(&pod)}),
             start_time: start.map_or_else(|| time(now), |start| start.0.to_string()),
             containers: stats.iter().filter_map(|stat| self.container(stat, uid(&pod), &runtime, disks)).collect(),
             cpu: self.cpu(uid(&pod), now, usage.cpu_ns),
-            memory: with_available(memory, limit.map(|limit| limit.saturating_sub(usage.working_set_bytes))),
+            memory: memory(&usage, limit, now),
             ephemeral_storage: None,
             network: network(&links, now),
             volume: volumes.map(|volume| volume.summary(&time(now))).collect(),

@@ -39,7 +39,13 @@ fn pages(cluster: &Cluster) -> Result<()> {
     let raw = |path: &str| cluster.kubectl(&["get", "--raw", &format!("/api/v1/nodes/node-1/proxy{path}")]);
     ensure!(raw("/healthz")?.trim() == "ok", "/healthz");
     ensure!(raw("/pods")?.contains("\"PodList\""), "/pods");
-    ensure!(raw("/stats/summary")?.contains("\"nodeName\""), "/stats/summary");
+    let summary: serde_json::Value = serde_json::from_str(&raw("/stats/summary")?)?;
+    ensure!(summary["node"]["nodeName"] == "node-1", "{summary}");
+    for (index, name) in ["kubelet", "runtime", "pods"].into_iter().enumerate() {
+        let stats = &summary["node"]["systemContainers"][index];
+        let is_measured = stats["cpu"]["usageCoreNanoSeconds"].as_u64() > Some(0) && stats["memory"]["rssBytes"].as_u64() > Some(0);
+        ensure!(stats["name"] == name && is_measured, "system container {name}: {stats}");
+    }
     ensure!(raw("/metrics")?.contains("kubelet_"), "/metrics");
     let bare = output(cluster.host.command("curl").args([
         "-sk",
