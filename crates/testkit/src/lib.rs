@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod answers;
+pub mod cgroups;
 pub mod cluster;
 pub mod host;
 pub mod lan;

@@ -109,12 +109,8 @@ pub fn ends(machines: &[&Cluster]) -> Result<()> {
     Ok(())
 }
 
-/// Does not descend into the cgroups of other tests: find fails if one of them disappears.
 pub fn remove_cgroups(name: &str) -> Result<()> {
-    let pattern = format!("{}*", cgroup(name));
-    let roots =
-        output(Command::new("find").args(["/sys/fs/cgroup", "-ignore_readdir_race", "-maxdepth", "2", "-name", &pattern, "-prune"]))?;
-    roots.lines().try_for_each(|root| done(Command::new("find").args([root, "-type", "d", "-delete"])))
+    Ok(namespaces::remove_cgroups(&cgroup(name))?)
 }
 
 /// An API server that does not start: `reset` takes away what was made up to there, and no file of others.

@@ -1,11 +1,11 @@
 //! Resizing running pods: containers really get what the status says, and the status says why not.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::host::{fails_with, output};
+use testkit::host::fails_with;
 use testkit::{Cluster, wait};
 
 use crate::{Test, manifests};
@@ -50,12 +50,11 @@ fn container_field(cluster: &Cluster, pod: &str, container: &str, field: &str) -
 fn kernels_limit(cluster: &Cluster, pod: &str, container: &str) -> Result<String> {
     let id = container_field(cluster, pod, container, "containerID")?;
     let id = id.rsplit('/').next().context("a container has an id")?.to_owned();
-    let found =
-        output(cluster.host.command("find").args(["/sys/fs/cgroup", "-ignore_readdir_race", "-type", "d", "-name", &format!("*{id}*")]))?;
-    let limit = |folder: &str| -> Option<PathBuf> {
-        ["memory.limit_in_bytes", "memory.max"].iter().map(|name| Path::new(folder).join(name)).find(|path| path.exists())
+    let found = testkit::cgroups::find(|name| name.contains(&id))?;
+    let limit = |cgroup: &PathBuf| -> Option<PathBuf> {
+        ["memory.limit_in_bytes", "memory.max"].iter().map(|name| cgroup.join(name)).find(|path| path.exists())
     };
-    let file = found.lines().find_map(limit).with_context(|| format!("no cgroup with a memory limit for {id}"))?;
+    let file = found.iter().find_map(limit).with_context(|| format!("no cgroup with a memory limit for {id}"))?;
     Ok(std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?.trim().to_owned())
 }
 

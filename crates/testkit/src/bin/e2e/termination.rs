@@ -1,6 +1,6 @@
 //! Deleting pods: the status stays current until the end, and nothing is left on the node.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -30,10 +30,8 @@ fn create(cluster: &Cluster, metadata: Value, grace: u32, containers: &[Value]) 
 }
 
 /// The pod's cgroup in each hierarchy.
-fn cgroups(cluster: &Cluster, uid: &str) -> Result<String> {
-    let name = format!("*pod{}*", uid.replace('-', "?"));
-    // `find` fails when another test removes a cgroup meanwhile.
-    wait::until(LIMIT, "listing cgroups", || output(cluster.host.command("find").args(["/sys/fs/cgroup", "-name", &name, "-prune"])))
+fn cgroups(uid: &str) -> Result<Vec<PathBuf>> {
+    testkit::cgroups::find(|name| name.replace('_', "-").contains(uid))
 }
 
 fn grace_period(cluster: &Cluster) -> Result<()> {
@@ -65,18 +63,18 @@ fn while_starting(cluster: &Cluster) -> Result<()> {
     let reasons = cluster.jsonpath(&["pod", "starting"], "{.status.containerStatuses[?(@.containerID)].state.terminated.reason}")?;
     cluster.kubectl(&["patch", "pod", "starting", "--type=merge", "-p", r#"{"metadata": {"finalizers": null}}"#])?;
     ensure!(reasons.split_whitespace().all(|reason| reason == "Error"), "a start was interrupted: {reasons}");
-    ensure!(cgroups(cluster, &uid)?.is_empty(), "the pod's cgroups were leaked");
+    ensure!(cgroups(&uid)?.is_empty(), "the pod's cgroups were leaked");
     Ok(())
 }
 
 fn leftovers(cluster: &Cluster) -> Result<()> {
     let uid = create(cluster, json!({"name": "leaky"}), 1, &[container("main", "exec sleep 600")])?;
     cluster.wait_ready("leaky", 90)?;
-    let all = cgroups(cluster, &uid)?;
-    let memory = all.lines().find(|cgroup| Path::new(cgroup).join("memory.stat").exists());
+    let all = cgroups(&uid)?;
+    let memory = all.iter().find(|cgroup| cgroup.join("memory.stat").exists());
     let script = r#"mkdir "$0/stray"; sleep 120 >/dev/null 2>&1 & echo $! >"$0/stray/cgroup.procs""#;
-    output(cluster.host.command("sh").args(["-ec", script, memory.context("the pod has no memory cgroup")?]))?;
+    output(cluster.host.command("sh").args(["-ec", script]).arg(memory.context("the pod has no memory cgroup")?))?;
     cluster.kubectl(&["delete", "pod", "leaky"])?;
-    ensure!(cgroups(cluster, &uid)?.is_empty(), "the pod's cgroups were leaked");
+    ensure!(cgroups(&uid)?.is_empty(), "the pod's cgroups were leaked");
     Ok(())
 }
