@@ -1,4 +1,4 @@
-//! The end-to-end tests: real kubectl and containerd against the real binary. `e2e --binary target/release/oxikube [--retries N] [--containerd FOLDER] [--older PROGRAM] [--upstream FOLDER] [FILTER...]`.
+//! The end-to-end tests: real kubectl and containerd against the real binary. `e2e --binary target/release/oxikube [--retries N] [--isolate] [--containerd FOLDER] [--older PROGRAM] [--upstream FOLDER] [FILTER...]`.
 //! With upstream's programs only those run that mix them with ours. With another version only the long tests run that move clusters from one to another; with the folder of another containerd only those that depend on the container
 //! runtime. Three lanes run beside one another, since tests wait more than they work: those that share a cluster, those that make hosts of their own, and those of a
 //! cluster that is left alone, then more that share one. A lane that is done helps with the host tests.
@@ -59,6 +59,7 @@ mod recovery;
 mod registries;
 mod resize;
 mod rollouts;
+mod runner;
 mod safety;
 mod scheduling;
 mod secrets_encryption;
@@ -75,7 +76,6 @@ mod upgrades;
 mod volumes;
 mod why;
 
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -216,11 +216,13 @@ fn run() -> Result<bool> {
     let mut binary = PathBuf::from("target/release/oxikube");
     let mut filters = Vec::new();
     let mut retries = 0;
+    let mut isolate = false;
     let mut other_runtime = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--retries" => retries = arguments.next().and_then(|count| count.parse().ok()).context("--retries takes a number")?,
+            "--isolate" => isolate = true,
             "--containerd" => {
                 let folder = PathBuf::from(arguments.next().context("--containerd takes the folder of its programs")?);
                 testkit::host::prefer_programs(&folder.canonicalize().with_context(|| folder.display().to_string())?)?;
@@ -255,90 +257,36 @@ fn run() -> Result<bool> {
     if shared.is_empty() && quiet.is_empty() && apart.is_empty() && hosts.is_empty() {
         bail!("no test has one of {filters:?} in its name");
     }
-    let tally = Tally { retries, ..Tally::default() };
+    let runner = runner::Runner::new(retries, isolate);
     let (serial, parallel): (Vec<&HostTest>, _) = hosts.into_iter().partition(|(name, _)| SERIAL.iter().any(|part| name.starts_with(part)));
     let queue = Mutex::new(parallel.into_iter());
     let drain_queue = || {
         for (name, test) in std::iter::from_fn(|| queue.lock().next()) {
-            tally.run(name, || test(&binary));
+            runner.run(name, || test(&binary));
         }
     };
     std::thread::scope(|scope| {
         let lanes = [
-            scope.spawn(|| on_cluster(&tally, &shared, || Cluster::up(&binary, "e2e", 0, &["--ingress"])).map(|()| drain_queue())),
+            scope.spawn(|| runner.on_cluster(&shared, || shared_cluster(&binary)).map(|()| drain_queue())),
             scope.spawn(|| {
-                on_cluster(&tally, &quiet, || Cluster::up(&binary, "quiet", QUIET_SLOT, &[]))?;
-                on_cluster(&tally, &apart, || Cluster::up(&binary, "apart", QUIET_SLOT, &[])).map(|()| drain_queue())
+                runner.on_cluster(&quiet, || Cluster::up(&binary, "quiet", QUIET_SLOT, &[]))?;
+                runner.on_cluster(&apart, || Cluster::up(&binary, "apart", QUIET_SLOT, &[])).map(|()| drain_queue())
             }),
         ];
         for (name, test) in serial {
-            tally.run(name, || test(&binary));
+            runner.run(name, || test(&binary));
         }
         drain_queue();
         lanes.into_iter().try_for_each(|lane| lane.join().map_err(|_| anyhow!("a lane of tests panicked"))?)
     })?;
-    Ok(tally.tell())
+    Ok(runner.report())
 }
 
 /// The last one: tests that make hosts of their own count from 0.
 const QUIET_SLOT: u8 = 63;
 
-fn on_cluster(tally: &Tally, tests: &[Test], up: impl Fn() -> Result<Cluster>) -> Result<()> {
-    if tests.is_empty() {
-        return Ok(());
-    }
-    let cluster = up()?;
-    for (name, test) in tests {
-        if !tally.run(name, || test(&cluster)) {
-            println!("the end of the cluster's log:\n{}\n", cluster.log_tail(20));
-        }
-    }
-    cluster.down().context("taking the cluster down").map(drop)
-}
-
-#[derive(Default)]
-struct Tally {
-    passed: Mutex<usize>,
-    failed: Mutex<Vec<&'static str>>,
-    /// A test that passes on a retry is reported as flaky.
-    retries: u32,
-}
-
-impl Tally {
-    /// Whether it passed. A panic in a test is a failure of that test, and its cluster still goes down.
-    fn run(&self, name: &'static str, test: impl Fn() -> Result<()>) -> bool {
-        for attempt in 0..=self.retries {
-            let started = testkit::wait::now();
-            let result = std::panic::catch_unwind(AssertUnwindSafe(&test)).unwrap_or_else(|_| Err(anyhow!("it panicked; see above")));
-            let seconds = started.elapsed().as_secs_f64();
-            match result {
-                Ok(()) => {
-                    println!("test {name} ... ok ({seconds:.1} s)");
-                    if attempt > 0 {
-                        println!("FLAKY: {name}");
-                    }
-                    *self.passed.lock() += 1;
-                    return true;
-                }
-                Err(error) if attempt < self.retries => println!("test {name} failed ({seconds:.1} s), retrying:\n{error:#}\n"),
-                Err(error) => println!("test {name} ... FAILED ({seconds:.1} s)\n{error:#}\n"),
-            }
-        }
-        self.failed.lock().push(name);
-        false
-    }
-
-    /// Prints the result; whether all passed.
-    fn tell(self) -> bool {
-        let (passed, failed) = (self.passed.into_inner(), self.failed.into_inner());
-        for name in &failed {
-            println!("failed: {name}");
-        }
-        println!(
-            "\ntest result: {}. {passed} passed; {} failed; 0 ignored; 0 measured; 0 filtered out",
-            if failed.is_empty() { "ok" } else { "FAILED" },
-            failed.len()
-        );
-        failed.is_empty()
-    }
+fn shared_cluster(binary: &Path) -> Result<Cluster> {
+    let cluster = Cluster::up(binary, "e2e", 0, &["--ingress"])?;
+    network::deploy_fixtures(&cluster)?;
+    Ok(cluster)
 }

@@ -25,11 +25,15 @@ pub const TESTS: &[Test] = &[
 /// Asks so often that five backends are all met (the chance to miss one is below one in a million).
 const TRIES: usize = 80;
 
-fn services_spread(cluster: &Cluster) -> Result<()> {
+/// The `hello` example and the pod `client`, which every test on the shared cluster may use.
+pub fn deploy_fixtures(cluster: &Cluster) -> Result<()> {
     cluster.apply(manifests::HELLO)?;
     cluster.kubectl(&["rollout", "status", "deployment/hello", "--timeout=60s"])?;
     cluster.apply(&manifests::sleeper("client", ""))?;
-    cluster.wait_ready("client", 30)?;
+    cluster.wait_ready("client", 30)
+}
+
+fn services_spread(cluster: &Cluster) -> Result<()> {
     let pods: BTreeSet<String> =
         cluster.jsonpath(&["pods", "-l", "app=hello"], "{.items[*].metadata.name}")?.split(' ').map(str::to_owned).collect();
     let address = cluster.jsonpath(&["service", "hello"], "{.spec.clusterIP}")?;

@@ -61,7 +61,7 @@ fn kill_9(cluster: &Cluster) -> Result<()> {
         let socket = cluster.host.path("run").join("containerd.sock");
         let mut command = cluster.host.command("ctr");
         let tasks = testkit::host::output(command.arg("--address").arg(&socket).args(["--namespace", "k8s.io", "containers", "list"]))?;
-        let api = cluster.kubectl(&["get", "pods", "-A", "-o", "jsonpath={.items[*].status.containerStatuses[*].containerID}"])?;
+        let api = cluster.kubectl(&["get", "pods", "-A", "-o", "jsonpath={.items[*].status..containerID}"])?;
         let known = |id: &str| api.contains(id);
         let strays =
             tasks.lines().skip(1).filter(|line| !line.contains("oxikube.io/pause")).filter_map(|line| line.split_whitespace().next());
