@@ -18,7 +18,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web}
 spec:
-  replicas: 4
+  replicas: REPLICAS
   strategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
   selector: {matchLabels: {app: web}}
   template:
@@ -36,13 +36,17 @@ fn rolled_out(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=60s"]).map(|_| ())
 }
 
+fn deploy(cluster: &Cluster, replicas: u32) -> Result<()> {
+    cluster.apply(&WEB.replace("REPLICAS", &replicas.to_string()))?;
+    rolled_out(cluster)
+}
+
 fn version(cluster: &Cluster) -> Result<String> {
     cluster.jsonpath(&["deployment", "web"], "{.spec.template.spec.containers[0].env[0].value}")
 }
 
 fn scale_update_pause_undo(cluster: &Cluster) -> Result<()> {
-    cluster.apply(WEB)?;
-    rolled_out(cluster)?;
+    deploy(cluster, 4)?;
     cluster.kubectl(&["scale", "deployment", "web", "--replicas=6"])?;
     cluster.wait_value(&["deployment", "web"], "{.status.readyReplicas}", "6", 30)?;
     cluster.kubectl(&["scale", "deployment", "web", "--replicas=3"])?;
@@ -69,6 +73,7 @@ fn scale_update_pause_undo(cluster: &Cluster) -> Result<()> {
 }
 
 fn replaced(cluster: &Cluster) -> Result<()> {
+    deploy(cluster, 3)?;
     let names = || cluster.jsonpath(&["pods", "-l", "app=web"], "{.items[*].metadata.name}");
     let first = names()?.split(' ').next().unwrap_or_default().to_owned();
     cluster.kubectl(&["delete", "pod", &first])?;
@@ -91,19 +96,18 @@ fn gone(cluster: &Cluster, resource: &str) -> Result<()> {
 }
 
 fn deletion(cluster: &Cluster) -> Result<()> {
+    deploy(cluster, 3)?;
     cluster.kubectl(&["delete", "deployment", "web", "--cascade=orphan"])?;
     wait::until(Duration::from_secs(10), "the replica sets lose their owner", || {
         let owners = cluster.jsonpath(&["replicasets", "-l", "app=web"], "{.items[*].metadata.ownerReferences[*].name}")?;
         if owners.is_empty() { Ok(()) } else { bail!("owners: {owners}") }
     })?;
     ensure!(left(cluster, "pods")? == 3, "orphaned pods stay");
-    cluster.apply(WEB)?;
-    rolled_out(cluster)?;
+    deploy(cluster, 4)?;
     cluster.kubectl(&["delete", "deployment", "web", "--cascade=foreground"])?;
     ensure!(left(cluster, "pods")? == 0, "a foreground deletion returns when the pods are gone");
     gone(cluster, "replicasets")?;
-    cluster.apply(WEB)?;
-    rolled_out(cluster)?;
+    deploy(cluster, 4)?;
     cluster.kubectl(&["delete", "deployment", "web"])?;
     gone(cluster, "replicasets")?;
     gone(cluster, "pods")

@@ -25,7 +25,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: db}
 spec:
-  replicas: 3
+  replicas: REPLICAS
   serviceName: db
   selector: {matchLabels: {app: db}}
   template:
@@ -45,6 +45,11 @@ fn rolled_out(cluster: &Cluster) -> Result<()> {
     waited.with_context(|| cluster.kubectl(&["describe", "statefulset", "db"]).unwrap_or_default())
 }
 
+fn deploy(cluster: &Cluster, replicas: u32) -> Result<()> {
+    cluster.apply(&DB.replace("REPLICAS", &replicas.to_string()))?;
+    rolled_out(cluster)
+}
+
 fn pods(cluster: &Cluster, path: &str) -> Result<String> {
     cluster.jsonpath(&["pods", "-l", "app=db"], path)
 }
@@ -55,8 +60,7 @@ fn page(cluster: &Cluster, from: &str, of: &str) -> Result<String> {
 }
 
 fn peers_by_name(cluster: &Cluster) -> Result<()> {
-    cluster.apply(DB)?;
-    rolled_out(cluster)?;
+    deploy(cluster, 3)?;
     ensure!(pods(cluster, "{.items[*].metadata.name}")? == "db-0 db-1 db-2");
     for (from, of) in [("db-0", "db-2"), ("db-2", "db-0"), ("db-1", "db-1")] {
         ensure!(page(cluster, from, of)? == format!("{of} 1"), "{from} asks {of}");
@@ -67,6 +71,7 @@ fn peers_by_name(cluster: &Cluster) -> Result<()> {
 }
 
 fn scale_update_undo(cluster: &Cluster) -> Result<()> {
+    deploy(cluster, 3)?;
     cluster.kubectl(&["scale", "statefulset", "db", "--replicas=2"])?;
     cluster.wait_value(&["pods", "-l", "app=db"], "{.items[*].metadata.name}", "db-0 db-1", 30)?;
     cluster.kubectl(&["set", "env", "statefulset/db", "V=2"])?;
@@ -88,6 +93,7 @@ fn scale_update_undo(cluster: &Cluster) -> Result<()> {
 }
 
 fn drained(cluster: &Cluster) -> Result<()> {
+    deploy(cluster, 2)?;
     cluster.kubectl(&["create", "poddisruptionbudget", "db", "--selector=app=db", "--min-available=2"])?;
     cluster.wait_value(&["pdb", "db"], "{.status.currentHealthy}/{.status.desiredHealthy}", "2/2", 20)?;
     let node = cluster.jsonpath(&["pod", "db-0"], "{.spec.nodeName}")?;

@@ -54,8 +54,6 @@ fn logs(cluster: &Cluster) -> Result<()> {
 }
 
 fn exec(cluster: &Cluster) -> Result<()> {
-    cluster.apply(&manifests::sleeper("worker", ""))?;
-    cluster.wait_ready("worker", 30)?;
     for (name, websockets) in PROTOCOLS {
         let run = |arguments: &[&str], input: &str| -> Result<std::process::Output> {
             let mut command = cluster.kubectl_command(arguments);
@@ -64,14 +62,14 @@ fn exec(cluster: &Cluster) -> Result<()> {
             child.stdin.take().context("a standard input")?.write_all(input.as_bytes())?;
             Ok(child.wait_with_output()?)
         };
-        let both = run(&["exec", "worker", "--", "sh", "-c", "echo out; echo err >&2"], "")?;
+        let both = run(&["exec", "client", "--", "sh", "-c", "echo out; echo err >&2"], "")?;
         ensure!(both.stdout == b"out\n" && both.stderr == b"err\n" && both.status.success(), "{name}: {both:?}");
-        let failed = run(&["exec", "worker", "--", "sh", "-c", "exit 7"], "")?;
+        let failed = run(&["exec", "client", "--", "sh", "-c", "exit 7"], "")?;
         ensure!(failed.status.code() == Some(7), "{name}: the exit code comes back: {failed:?}");
         let big = "0123456789".repeat(50_000);
-        let cat = run(&["exec", "-i", "worker", "--", "cat"], &big)?;
+        let cat = run(&["exec", "-i", "client", "--", "cat"], &big)?;
         ensure!(cat.stdout == big.as_bytes(), "{name}: {} of {} bytes came back", cat.stdout.len(), big.len());
-        let missing = run(&["exec", "worker", "--", "no-such-program"], "")?;
+        let missing = run(&["exec", "client", "--", "no-such-program"], "")?;
         ensure!(!missing.status.success() && String::from_utf8_lossy(&missing.stderr).contains("no-such-program"), "{name}: {missing:?}");
     }
     let unknown = cluster.kubectl_fails(&["exec", "nobody", "--", "true"], "")?;
@@ -82,7 +80,7 @@ fn exec(cluster: &Cluster) -> Result<()> {
 /// `script` gives kubectl a terminal.
 fn terminals(cluster: &Cluster) -> Result<()> {
     let kubectl = format!(
-        "KUBECONFIG={} kubectl exec -it worker -- sh -c 'test -t 0 && test -t 1 && echo terminal; sleep 1; stty size'",
+        "KUBECONFIG={} kubectl exec -it client -- sh -c 'test -t 0 && test -t 1 && echo terminal; sleep 1; stty size'",
         cluster.kubeconfig().display()
     );
     let text = output(cluster.host.command("script").args(["-qec", &format!("stty rows 33 cols 77; {kubectl}"), "/dev/null"]))?;
@@ -145,8 +143,8 @@ fn cp(cluster: &Cluster) -> Result<()> {
     let (there, back) = (cluster.host.path("there.bin"), cluster.host.path("back.bin"));
     let content: Vec<u8> = (0..300_000u32).flat_map(|n| n.to_le_bytes()).collect();
     std::fs::write(&there, &content)?;
-    cluster.kubectl(&["cp", &there.display().to_string(), "worker:/tmp/file.bin"])?;
-    cluster.kubectl(&["cp", "worker:/tmp/file.bin", &back.display().to_string()])?;
+    cluster.kubectl(&["cp", &there.display().to_string(), "client:/tmp/file.bin"])?;
+    cluster.kubectl(&["cp", "client:/tmp/file.bin", &back.display().to_string()])?;
     ensure!(std::fs::read(&back)? == content, "the file came back as it went");
     Ok(())
 }
@@ -188,5 +186,5 @@ fn port_forward_and_proxy(cluster: &Cluster) -> Result<()> {
     ensure!(get(&format!("/api/v1/namespaces/default/pods/{pod}:8080/proxy/"))?.trim() == pod, "a pod by the API server's proxy");
     ensure!(get("/api/v1/namespaces/default/services/hello:http/proxy/")?.starts_with("hello-"), "a service by the API server's proxy");
     ensure!(get("/api/v1/nodes/node-1/proxy/healthz")?.trim() == "ok", "the kubelet by the API server's proxy");
-    cluster.kubectl(&["delete", "pod", "worker", "--now"]).map(|_| ())
+    Ok(())
 }
