@@ -20,6 +20,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("container-api", 0),
     ("plugins", 0),
     ("schemas", 0),
+    ("trash", 0),
     ("wire", 0),
     ("yaml", 0),
     ("kinds", 1),
