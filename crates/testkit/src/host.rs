@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, anyhow, bail};
 use namespaces::{Isolation, Namespaces};
 
+use crate::clock;
 use crate::lan::Lans;
 
 /// What the hosts' commands have as PATH, where a test run wants other programs than this machine's.
@@ -106,7 +107,25 @@ impl TestHost {
         if let Some(path) = PATH.get() {
             command.env("PATH", path);
         }
+        if clock::exists(self.folder()) {
+            command.envs(clock::environment(self.folder()));
+        }
         command
+    }
+
+    /// Shifts the wall clock of every oxikube process that was started after the first call. Running ones see the jump at once.
+    pub fn set_clock_offset(&self, seconds: i64) -> Result<()> {
+        clock::set_offset(self.folder(), seconds)
+    }
+
+    /// Copies the `data` and `config` directories of `original`, without images and pods. Paths in text files and links are rewritten, because
+    /// each test host has its own directory; a [`crate::machine::Machine`] gives an exact clone. Stop a control plane first.
+    pub fn clone_disk_from(&self, original: &Self) -> Result<()> {
+        let script = r#"set -eo pipefail; cd "$1"
+            tar -cS -C "$0" --exclude={data/containerd,data/former,data/kubelet/pods,'data/*.log'} data config | tar -xp
+            grep -rlIZF --exclude-dir={store,etcd} "$0" data config | xargs -0 sed -i "s|$0|$1|g"
+            for link in $(find data config -lname "$0/*"); do target=$(readlink "$link"); ln -sfn "$1${target#"$0"}" "$link"; done"#;
+        run(Command::new("bash").args(["-c", script]).args([original.folder(), self.folder()]))
     }
 
     /// Takes a port of the host.

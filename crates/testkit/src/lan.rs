@@ -40,7 +40,14 @@ impl Lans {
 
     /// Gives a host its `eth0`.
     pub(crate) fn plug(&self, host: Handle, lan: u8, number: u8) -> Result<()> {
-        Ok(self.switch.plug(&format!("port{lan}-{number}"), &format!("lan{lan}"), host, None)?)
+        // A stable MAC address keeps the neighbours' caches valid when a host is plugged in again.
+        let mac = host::Mac::of_ip(Self::address(lan, number).parse()?);
+        Ok(self.switch.plug(&format!("port{lan}-{number}"), &format!("lan{lan}"), host, Some(mac))?)
+    }
+
+    /// Runs `work` on the router. Its sockets, and those of threads that it starts, reach every host and nothing else.
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        self.switch.handle().enter_network(work)?
     }
 
     /// Runs an nftables script on the router, which is also the switch.

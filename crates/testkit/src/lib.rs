@@ -4,9 +4,11 @@
 
 pub mod answers;
 pub mod cgroups;
+mod clock;
 pub mod cluster;
 pub mod host;
 pub mod lan;
+pub mod machine;
 pub mod wait;
 pub mod workstation;
 
