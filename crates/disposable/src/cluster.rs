@@ -6,19 +6,19 @@ use std::io::ErrorKind;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use lifecycle::{Layout, daemon, layout};
-use rustix::process::{Signal, geteuid, kill_process};
+use anyhow::{Context, Result, bail};
+use lifecycle::{Layout, layout};
+use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Name, Spec, kubeconfig, real};
+use crate::error::Error;
+use crate::name::Name;
+use crate::spec::Spec;
 
 pub const DIRECTORY_VARIABLE: &str = "OXIKUBE_CLUSTERS_DIR";
 const ROOT_DIRECTORY: &str = "/var/lib/oxikube-clusters";
-const LOG: &str = "oxikube-cluster.log";
-const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
+pub const LOG: &str = "oxikube-cluster.log";
 
 /// Written before anything else is created, so that cleanup knows where to look.
 #[derive(Serialize, Deserialize)]
@@ -29,6 +29,21 @@ pub struct Record {
     pub spec: Spec,
     /// The kubeconfig that gets the context. A temporary cluster of `cluster run` has none.
     pub kubeconfig: Option<PathBuf>,
+}
+
+impl Record {
+    pub fn is_temporary(&self) -> bool {
+        self.kubeconfig.is_none()
+    }
+}
+
+/// An empty file in the cluster's directory.
+#[derive(Clone, Copy)]
+pub enum Marker {
+    /// It has not been ready yet, or is being deleted.
+    Incomplete,
+    /// It was shut down on request, and did not crash.
+    Stopped,
 }
 
 #[derive(Clone)]
@@ -83,14 +98,53 @@ impl Cluster {
         File::open(self.log()).is_ok_and(|log| log.try_lock_shared().is_err())
     }
 
-    pub(crate) fn crashed(&self) -> Error {
-        Error::Crashed { name: self.name.clone(), log: self.log() }
+    pub(crate) fn not_running(&self) -> Error {
+        let name = self.name.clone();
+        if self.has(Marker::Stopped) { Error::Stopped { name } } else { Error::Crashed { name, log: self.log() } }
+    }
+
+    fn marker(&self, marker: Marker) -> PathBuf {
+        self.directory.join(match marker {
+            Marker::Incomplete => "incomplete",
+            Marker::Stopped => "stopped",
+        })
+    }
+
+    pub(crate) fn has(&self, marker: Marker) -> bool {
+        self.marker(marker).exists()
+    }
+
+    pub(crate) fn mark(&self, marker: Marker) -> Result<()> {
+        Ok(layout::write_private(&self.marker(marker), b"")?)
+    }
+
+    pub(crate) fn unmark(&self, marker: Marker) -> Result<()> {
+        layout::remove(&self.marker(marker))?;
+        Ok(File::open(&self.directory)?.sync_all()?)
+    }
+
+    /// Whether it has been ready before, so that a start resumes it.
+    pub(crate) fn is_formed(&self) -> bool {
+        self.kubeconfig().exists() && !self.has(Marker::Incomplete)
+    }
+
+    pub(crate) fn check_restartable(&self) -> Result<()> {
+        let record = self.record()?;
+        let obstacles = [
+            (record.is_temporary(), "it belongs to `cluster run`"),
+            (!self.is_formed(), "its creation has not finished"),
+            (!record.spec.kind.is_real() && !self.layout().store().exists(), "an earlier release created it with its data in memory"),
+        ];
+        match obstacles.into_iter().find(|(applies, _)| *applies) {
+            Some((_, reason)) => bail!(Error::NotRestartable { name: self.name.clone(), reason }),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn check_name_is_free(&self) -> Result<(), Error> {
         match self.exists() {
             true if self.is_alive() => Err(Error::Exists { name: self.name.clone() }),
-            true => Err(self.crashed()),
+            true => Err(self.not_running()),
             false => Ok(()),
         }
     }
@@ -108,69 +162,22 @@ impl Cluster {
             log => log.with_context(|| format!("cannot create {}", self.log().display()))?,
         };
         log.lock()?;
-        layout::write_json(&self.record_file(), record)?;
+        // Becomes durable with the record, which syncs the directory.
+        File::create(self.marker(Marker::Incomplete))?;
+        self.write_record(record)?;
         Ok(log)
     }
 
+    pub(crate) fn write_record(&self, record: &Record) -> Result<()> {
+        layout::write_json(&self.record_file(), record)
+    }
+
     pub(crate) fn record(&self) -> Result<Record> {
-        layout::read_json(&self.record_file())?.ok_or_else(|| self.crashed().into())
-    }
-
-    /// Safe to interrupt, to repeat and to run concurrently.
-    pub async fn delete(&self) -> Result<()> {
-        let log = match File::options().append(true).open(self.log()) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            log => log.with_context(|| format!("cannot open {}", self.log().display()))?,
-        };
-        let started = base::clock::monotonic();
-        while log.try_lock().is_err() {
-            ensure!(
-                started.elapsed() < EXIT_TIMEOUT,
-                "processes of cluster {} do not exit. Check for a hung mount, and try again",
-                self.name
-            );
-            self.kill_supervisor();
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        if log.metadata()?.nlink() == 0 {
-            return Ok(());
-        }
-        if let Ok(record) = self.record() {
-            if record.spec.kind.is_real() {
-                namespaces::remove_cgroups(&real::cgroup_prefix(record.id))?;
-            }
-            if let Some(Err(error)) = record.kubeconfig.map(|path| kubeconfig::remove(&path, self)) {
-                crate::report(&format!("Warning: cannot remove context {}: {error:#}", self.context()));
-            }
-        }
-        self.remove_files().with_context(|| format!("cannot remove {}", self.directory.display()))
-    }
-
-    fn kill_supervisor(&self) {
-        let Some(pid) = daemon::running(&self.pid_file(), "oxikube") else { return };
-        let arguments = fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
-        if arguments.ends_with(&format!("\0supervise\0{}\0", self.name)) {
-            // It may have exited meanwhile.
-            _ = kill_process(pid, Signal::KILL);
-        }
-    }
-
-    /// The log goes last, so that an interrupted removal is still recognized.
-    fn remove_files(&self) -> std::io::Result<()> {
-        for entry in fs::read_dir(&self.directory)? {
-            let entry = entry?;
-            if entry.file_type()?.is_dir() {
-                fs::remove_dir_all(entry.path())?;
-            } else if entry.file_name() != LOG {
-                fs::remove_file(entry.path())?;
-            }
-        }
-        fs::remove_file(self.log())?;
-        fs::remove_dir(&self.directory)
+        layout::read_json(&self.record_file())?.ok_or_else(|| self.not_running().into())
     }
 
     pub fn context(&self) -> String {
-        format!("oxikube-{}", self.name)
+        self.record().ok().and_then(|record| record.spec.context).unwrap_or_else(|| format!("oxikube-{}", self.name))
     }
 
     /// Has only this cluster's context.

@@ -1,29 +1,78 @@
-//! Starts a supervisor and waits for its cluster. Until it is detached, the supervisor deletes the cluster when this process exits, however it does.
+//! Starts a supervisor and waits for its cluster. Until it is detached, the supervisor undoes the start when this process exits, however it does.
 
 #![allow(unsafe_code, reason = "pre_exec")]
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use tokio::process::{Child, Command};
 
-use crate::cluster::{DIRECTORY_VARIABLE, Record, parent_directory};
-use crate::protocol::{Channel, Detach, Event};
-use crate::{Cluster, Name, Spec, kubeconfig, report};
+use crate::cluster::{Cluster, DIRECTORY_VARIABLE, Record, parent_directory};
+use crate::error::Error;
+use crate::kubeconfig::{self, Destination};
+use crate::name::Name;
+use crate::progress::report;
+use crate::protocol::{Channel, Detach, Event, Request};
+use crate::real;
+use crate::spec::Spec;
 
-/// Returns the cluster, and the kubeconfig that has its context.
-pub async fn create(name: &Name, spec: Spec, kubeconfig: Option<PathBuf>) -> Result<(Cluster, PathBuf)> {
-    let path = kubeconfig.map_or_else(kubeconfig::default_path, Ok)?;
-    let mut attached = Attached::spawn(name, spec, Some(path.clone())).await?;
-    if let Err(error) = attached.ready().await.and_then(|()| kubeconfig::add(&path, &attached.cluster)) {
+/// Other commands take the lock for a moment, to see whether the cluster runs.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub async fn create(name: &Name, spec: Spec, destination: &Destination, progress: fn(&str)) -> Result<Cluster> {
+    let retain = spec.retain;
+    let mut attached = Attached::spawn(name, spec, Some(destination.path.clone())).await?;
+    let Err(error) = attached.follow(progress).await.and_then(|()| kubeconfig::add(&destination.path, &attached.cluster)) else {
+        return attached.detach().await;
+    };
+    if retain {
+        progress(&format!("The cluster's files are kept in {}", attached.cluster.directory.display()));
+        attached.abandon().await;
+    } else {
         attached.delete().await;
+    }
+    Err(error)
+}
+
+/// Starts a stopped or crashed cluster. After a failure it is stopped, with its data.
+pub async fn start(cluster: &Cluster) -> Result<()> {
+    let (log, started) = (File::options().append(true).open(cluster.log())?, base::clock::monotonic());
+    while log.try_lock().is_err() {
+        if started.elapsed() > LOCK_TIMEOUT {
+            return cluster.request(&Request::Status).await.map(drop);
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.check_restartable()?;
+    let record = cluster.record()?;
+    check_host(&record.spec)?;
+    kubeadm::daemon::remove_pid(&cluster.pid_file());
+    let (channel, supervisor) = spawn_supervisor(&cluster.name, log)?;
+    let mut attached = Attached { cluster: cluster.clone(), channel, supervisor };
+    if let Err(error) = attached.ready().await {
+        attached.abandon().await;
         return Err(error);
     }
-    attached.channel.send(&Detach).await.map_err(|_| attached.cluster.crashed())?;
-    Ok((attached.cluster, path))
+    attached.detach().await?;
+    record.kubeconfig.iter().try_for_each(|path| kubeconfig::refresh(path, cluster))
+}
+
+fn check_host(spec: &Spec) -> Result<(), Error> {
+    if spec.kind.is_real() { real::check_host() } else { Ok(()) }
+}
+
+/// kind replaces its own contexts, and scripts rely on that. Any other may hold the only copy of a credential.
+fn check_context(path: &Path, cluster: &Cluster, spec: &Spec) -> Result<()> {
+    let context = spec.context.clone().unwrap_or_else(|| cluster.context());
+    if kubeconfig::has_context(path, &context)? {
+        ensure!(context == format!("kind-{}", cluster.name), Error::ContextExists { context, path: path.to_owned() });
+        report(&format!("Warning: replacing the context {context} in {}", path.display()));
+    }
+    Ok(())
 }
 
 pub struct Attached {
@@ -35,10 +84,11 @@ pub struct Attached {
 impl Attached {
     pub async fn spawn(name: &Name, spec: Spec, kubeconfig: Option<PathBuf>) -> Result<Self> {
         spec.check()?;
+        check_host(&spec)?;
         delete_abandoned().await?;
         let cluster = Cluster::named(name)?;
         cluster.check_name_is_free()?;
-        kubeconfig.iter().try_for_each(|path| kubeconfig::check(path, &cluster))?;
+        kubeconfig.iter().try_for_each(|path| check_context(path, &cluster, &spec))?;
         let log = cluster.claim(&Record { id: rand::random(), created: base::clock::now(), spec, kubeconfig })?;
         match spawn_supervisor(name, log) {
             Ok((channel, supervisor)) => Ok(Self { cluster, channel, supervisor }),
@@ -47,9 +97,13 @@ impl Attached {
     }
 
     pub async fn ready(&mut self) -> Result<()> {
+        self.follow(report).await
+    }
+
+    async fn follow(&mut self, progress: fn(&str)) -> Result<()> {
         loop {
             match self.channel.receive().await {
-                Some(Event::Progress(text)) => report(&text),
+                Some(Event::Progress(text)) => progress(&text),
                 Some(Event::Ready) => return Ok(()),
                 Some(Event::Failed(cause)) => bail!(cause),
                 None => bail!("the cluster exited while starting. The end of its log:\n{}", kubeadm::daemon::tail(&self.cluster.log(), 10)),
@@ -57,12 +111,21 @@ impl Attached {
         }
     }
 
+    async fn detach(mut self) -> Result<Cluster> {
+        self.channel.send(&Detach).await.map_err(|_| self.cluster.not_running())?;
+        Ok(self.cluster)
+    }
+
+    /// The supervisor does the cleanup, in case this process is killed meanwhile. Returns whether it succeeded.
+    async fn abandon(mut self) -> bool {
+        drop(self.channel);
+        self.supervisor.wait().await.is_ok_and(|status| status.success())
+    }
+
     /// A failure is only a warning, so that it does not hide the command's own result.
     pub async fn delete(self) {
-        let Self { cluster, channel, mut supervisor } = self;
-        // The supervisor does the work, in case this process is killed meanwhile.
-        drop(channel);
-        if !supervisor.wait().await.is_ok_and(|status| status.success()) {
+        let cluster = self.cluster.clone();
+        if !self.abandon().await {
             delete_or_warn(&cluster).await;
         }
     }
@@ -87,7 +150,7 @@ fn spawn_supervisor(name: &Name, log: File) -> Result<(Channel, Child)> {
 /// Removes the clusters of `cluster run` whose supervisor was killed too, or lost to a reboot.
 async fn delete_abandoned() -> Result<()> {
     for cluster in Cluster::all()? {
-        if cluster.record().is_ok_and(|record| record.kubeconfig.is_none()) && !cluster.is_alive() {
+        if cluster.record().is_ok_and(|record| record.is_temporary()) && !cluster.is_alive() {
             delete_or_warn(&cluster).await;
         }
     }

@@ -5,12 +5,10 @@ use std::path::PathBuf;
 
 use lifecycle::hints::sudo;
 
-use crate::Name;
+use crate::name::Name;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("a cluster name has 1 to 40 lowercase letters, digits and '-', and starts and ends with a letter or digit")]
-    InvalidName,
     #[error("expected [ADDRESS:]HOST:NODE with TCP ports from 1 to 65535, such as 8080:30080")]
     InvalidPort,
     #[error("--nodes must be from {min} to {max}{}", if *min > 0 { ": it includes the control planes" } else { "" })]
@@ -21,8 +19,17 @@ pub enum Error {
     MissingProgram { program: &'static str, package: &'static str },
     #[error("cluster {name} already exists. Choose another name, or run: {}oxikube cluster delete {name}", sudo())]
     Exists { name: Name },
-    #[error("cluster {name} is left over from a crash or reboot (log: {}). Remove it: {}oxikube cluster delete {name}", log.display(), sudo())]
+    #[error(
+        "cluster {name} is left over from a crash or power failure (log: {}). Run `{sudo}oxikube cluster start {name}` or `{sudo}oxikube cluster delete {name}`",
+        log.display(), sudo = sudo()
+    )]
     Crashed { name: Name, log: PathBuf },
+    #[error("cluster {name} is stopped. Run `{sudo}oxikube cluster start {name}` or `{sudo}oxikube cluster delete {name}`", sudo = sudo())]
+    Stopped { name: Name },
+    #[error("cluster {name} cannot be stopped and started: {reason}. To remove it: {}oxikube cluster delete {name}", sudo())]
+    NotRestartable { name: Name, reason: &'static str },
+    #[error("{0} belongs to a node, which would stop working with another context. Name another file with --kubeconfig")]
+    NodeKubeconfig(PathBuf),
     #[error("cluster {0} is still starting, or is being deleted. Check its status: oxikube cluster list")]
     Starting(Name),
     #[error("this user has no cluster {0}. Run `oxikube cluster list`, with sudo for clusters that were created with sudo")]

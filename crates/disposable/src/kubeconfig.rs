@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,8 +11,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use pki::Kubeconfig;
 
-use crate::cluster::create_directory;
-use crate::{Cluster, Error};
+use crate::cluster::{Cluster, create_directory};
+use crate::error::Error;
+use crate::node_files::is_node_file;
+use crate::progress::report;
 
 const LOCK_ATTEMPTS: usize = 1000;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
@@ -38,18 +41,48 @@ pub fn give_to_user(path: &Path) -> Result<()> {
     lchown(path, Some(user.uid), Some(user.gid)).with_context(|| format!("cannot change the owner of {}", path.display()))
 }
 
-/// The first existing file of `$KUBECONFIG`, or its last entry, or `~/.kube/config`.
-pub fn default_path() -> Result<PathBuf> {
-    let variable = std::env::var_os("KUBECONFIG").unwrap_or_default();
-    let listed: Vec<PathBuf> = std::env::split_paths(&variable).filter(|path| !path.as_os_str().is_empty()).collect();
-    let in_home = || Some(SudoUser::find().map(|user| user.home).or_else(std::env::home_dir)?.join(".kube/config"));
-    let path = listed.iter().find(|path| path.exists()).or(listed.last()).cloned().or_else(in_home);
-    Ok(std::path::absolute(path.context("this user has no home directory. Pass --kubeconfig")?)?)
+/// The kubeconfig that gets a cluster's context. It is never a node's own.
+#[derive(Debug, PartialEq)]
+pub struct Destination {
+    pub path: PathBuf,
+    /// A node's kubeconfig, from which kubectl still takes its current context.
+    pub shadowed_by: Option<PathBuf>,
 }
 
-/// Writes the cluster's own kubeconfig: the credentials of `admin`, for the API server on a loopback port.
-pub fn publish(cluster: &Cluster, admin: &Path, port: u16) -> Result<String> {
-    let (mut config, name, server) = (read(admin)?, cluster.context(), format!("https://127.0.0.1:{port}"));
+impl Destination {
+    /// `flag`, or the first existing file of `$KUBECONFIG`, or its last entry, or `~/.kube/config`.
+    pub fn find(flag: Option<PathBuf>) -> Result<Self> {
+        if let Some(path) = flag {
+            ensure!(!is_node_file(&path), Error::NodeKubeconfig(path));
+            return Ok(Self { path, shadowed_by: None });
+        }
+        let variable = std::env::var_os("KUBECONFIG").unwrap_or_default();
+        let listed: Vec<PathBuf> = std::env::split_paths(&variable).filter_map(|path| std::path::absolute(path).ok()).collect();
+        let home = SudoUser::find().map(|user| user.home).or_else(std::env::home_dir).and_then(|home| std::path::absolute(home).ok());
+        Self::choose(&listed, home.as_deref()).context("this user has no home directory for a kubeconfig. Pass --kubeconfig")
+    }
+
+    fn choose(listed: &[PathBuf], home: Option<&Path>) -> Option<Self> {
+        // The second is for users whose ~/.kube/config is a link to admin.conf.
+        let in_home = home.into_iter().flat_map(|home| [".kube/config", ".kube/disposable.conf"].map(|name| home.join(name)));
+        let candidates: Vec<PathBuf> = listed.iter().filter(|path| path.exists()).chain(listed.last()).cloned().chain(in_home).collect();
+        let path = candidates.iter().find(|path| !is_node_file(path))?.clone();
+        Some(Self { shadowed_by: candidates.into_iter().next().filter(|first| *first != path), path })
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let (skipped, path) = (self.shadowed_by.as_ref()?.display(), self.path.display().to_string());
+        Some(format!(
+            "Warning: {skipped} belongs to a node and was not changed, so kubectl still uses that node's cluster.\n\
+             The new context is in {path}. To use it: export KUBECONFIG='{}'",
+            path.replace('\'', r"'\''")
+        ))
+    }
+}
+
+/// Writes the cluster's own kubeconfig: the credentials of `admin`, for the API server at `address` of the host.
+pub fn publish(cluster: &Cluster, admin: &Path, address: SocketAddr) -> Result<String> {
+    let (mut config, name, server) = (read(admin)?, cluster.context(), format!("https://{address}"));
     let ([entry], [user], [context]) = (&mut config.clusters[..], &mut config.users[..], &mut config.contexts[..]) else {
         bail!("{} does not have exactly one context", admin.display())
     };
@@ -63,10 +96,14 @@ pub fn publish(cluster: &Cluster, admin: &Path, port: u16) -> Result<String> {
     Ok(server)
 }
 
-pub fn check(path: &Path, cluster: &Cluster) -> Result<()> {
-    let (config, context) = (read(path).context("fix the kubeconfig, or name another with --kubeconfig")?, cluster.context());
-    ensure!(config.contexts.iter().all(|entry| entry.name != context), Error::ContextExists { context, path: path.to_owned() });
-    Ok(())
+/// Where the API was served last.
+pub fn published_address(cluster: &Cluster) -> Option<SocketAddr> {
+    read(&cluster.kubeconfig()).ok()?.current()?.0.server.strip_prefix("https://")?.parse().ok()
+}
+
+pub fn has_context(path: &Path, context: &str) -> Result<bool> {
+    let config = read(path).context("fix the kubeconfig, or name another with --kubeconfig")?;
+    Ok(config.contexts.iter().any(|entry| entry.name == context))
 }
 
 pub fn add(path: &Path, cluster: &Cluster) -> Result<()> {
@@ -76,21 +113,37 @@ pub fn add(path: &Path, cluster: &Cluster) -> Result<()> {
     edit(path, |config| config.merge(own))
 }
 
-/// Does not select another context: the next command would silently run against that cluster.
-pub fn remove(path: &Path, cluster: &Cluster) -> Result<()> {
+/// False if the entries were never added, or belong to another cluster by now.
+fn has_entries(path: &Path, cluster: &Cluster) -> Result<bool> {
     let name = cluster.context();
     let ca = |config: Kubeconfig| config.clusters.into_iter().find(|entry| entry.name == name)?.cluster.certificate_authority_data;
     let own = ca(read(&cluster.kubeconfig())?);
-    // The entries were never added, or belong to another cluster by now.
-    if own.is_none() || own != ca(read(path)?) {
+    Ok(own.is_some() && own == ca(read(path)?))
+}
+
+/// After a restart, which may change the port and renew the certificate. Keeps the current context and its namespace.
+pub fn refresh(path: &Path, cluster: &Cluster) -> Result<()> {
+    if is_node_file(path) || !has_entries(path, cluster)? {
         return Ok(());
     }
+    let own = Kubeconfig { contexts: Vec::new(), current_context: String::new(), ..read(&cluster.kubeconfig())? };
+    edit(path, |config| config.merge(own))
+}
+
+/// Does not select another context: the next command would silently run against that cluster.
+pub fn remove(path: &Path, cluster: &Cluster) -> Result<()> {
+    if !has_entries(path, cluster)? {
+        return Ok(());
+    }
+    let name = cluster.context();
     edit(path, |config| {
         config.clusters.retain(|entry| entry.name != name);
         config.users.retain(|entry| entry.name != name);
         config.contexts.retain(|entry| entry.name != name);
         if config.current_context == name {
-            config.current_context.clear();
+            // 0.3.0 added contexts to a node's kubeconfig too. The node needs its own back.
+            let original = config.contexts.first().filter(|_| is_node_file(path));
+            config.current_context = original.map(|entry| entry.name.clone()).unwrap_or_default();
         }
     })
 }
@@ -133,7 +186,7 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_file(&self.0) {
-            crate::report(&format!("Warning: cannot remove {}: {error}", self.0.display()));
+            report(&format!("Warning: cannot remove {}: {error}", self.0.display()));
         }
     }
 }
@@ -145,7 +198,7 @@ mod tests {
     fn cluster(root: &Path, ca: &str) -> Cluster {
         let (cluster, admin) = (Cluster { name: "dev".parse().unwrap(), directory: root.join(ca) }, root.join("admin"));
         Kubeconfig::with_certificate("kubernetes", "", ca, "admin", "certificate", "key").write(&admin).unwrap();
-        publish(&cluster, &admin, 1).unwrap();
+        publish(&cluster, &admin, ([127, 0, 0, 1], 1).into()).unwrap();
         cluster
     }
 
@@ -157,12 +210,36 @@ mod tests {
         std::fs::write(&file, text).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         add(&link, &own).unwrap();
-        assert!(check(&link, &own).is_err());
+        assert!(has_context(&link, "oxikube-dev").unwrap());
         remove(&link, &cluster(root.path(), "namesake")).unwrap();
         assert_eq!(read(&file).unwrap().current().unwrap().0.server, "https://127.0.0.1:1");
         remove(&link, &own).unwrap();
         let left = yaml::value(&std::fs::read_to_string(&file).unwrap()).unwrap();
         assert_eq!(left["users"], yaml::value(text).unwrap()["users"]);
-        assert!(link.is_symlink() && left["current-context"] == "" && check(&link, &own).is_ok());
+        assert!(link.is_symlink() && left["current-context"] == "" && !has_context(&link, "oxikube-dev").unwrap());
+    }
+
+    #[test]
+    fn a_kubeconfig_of_a_node_is_skipped_and_repaired() {
+        let root = tempfile::tempdir().unwrap();
+        let [admin, other, config, spare] =
+            ["node/admin.conf", "other", ".kube/config", ".kube/disposable.conf"].map(|name| root.path().join(name));
+        ["node/pki", ".kube"].iter().for_each(|name| create_directory(&root.path().join(name), 0o700).unwrap());
+        Kubeconfig::with_certificate("kubernetes", "https://node", "ca", "admin", "certificate", "key").write(&admin).unwrap();
+        let check = |listed: &[&PathBuf], path: &PathBuf, skipped: Option<&PathBuf>| {
+            let found = Destination::choose(&listed.iter().copied().cloned().collect::<Vec<_>>(), Some(root.path()));
+            assert_eq!(found, Some(Destination { path: path.clone(), shadowed_by: skipped.cloned() }));
+        };
+        check(&[], &config, None);
+        check(&[&other], &other, None);
+        check(&[&admin], &config, Some(&admin));
+        check(&[&admin, &other], &other, Some(&admin));
+        std::os::unix::fs::symlink(&admin, &config).unwrap();
+        check(&[], &spare, Some(&config));
+        assert!(Destination::find(Some(config)).is_err());
+
+        let own = cluster(root.path(), "own");
+        add(&admin, &own).and_then(|()| remove(&admin, &own)).unwrap();
+        assert_eq!(read(&admin).unwrap().current().unwrap().0.server, "https://node");
     }
 }

@@ -1,12 +1,18 @@
 //! Disposable clusters: `oxikube cluster`. Each is a directory and one supervisor process, which either runs real nodes in namespaces (`real`) or is
 //! itself a control plane with hollow nodes (`simulated`). Nothing of a cluster runs without its supervisor, so deleting it and cleaning up after a
 //! crash are the same operation.
+//!
+//! Imports point one way: commands (`create`, `run`, `operations`, `teardown`) and `supervisor` use `real` and `simulated`, which use the files
+//! (`cluster`, `kubeconfig`, `settings`), which use the plain data (`spec`, `protocol`, `error`, `name`).
 
 mod cluster;
 mod create;
 mod error;
 mod kubeconfig;
+mod name;
+mod node_files;
 mod operations;
+mod progress;
 mod protocol;
 mod readiness;
 mod real;
@@ -15,20 +21,17 @@ mod settings;
 mod simulated;
 mod spec;
 mod supervisor;
+mod teardown;
 
 pub use cluster::Cluster;
-pub use create::create;
+pub use create::{create, start};
 pub use error::Error;
+pub use kubeconfig::Destination;
+pub use name::Name;
 pub use operations::{State, Summary};
+pub use progress::report;
 pub use protocol::{NodeState, NodeStatus, Request};
 pub use real::init::run as node_init;
 pub use run::run;
-pub use spec::{Backup, Kind, Name, PortMapping, Spec};
+pub use spec::{Backup, Kind, PortMapping, Spec};
 pub use supervisor::supervise;
-
-/// Progress goes to standard error, because standard output belongs to the command of `cluster run`.
-fn report(text: &str) {
-    use std::io::Write;
-    // A closed terminal must not interrupt the cleanup.
-    _ = writeln!(std::io::stderr(), "{text}");
-}

@@ -8,8 +8,12 @@ use namespaces::{Handle, Isolation};
 use serde::Serialize;
 use tokio::net::UnixStream;
 
-use crate::protocol::{CONTROL_SOCKET, Channel, Response, Status};
-use crate::{Cluster, Error, Kind, Name, NodeState, PortMapping, Request, kubeconfig, real, simulated};
+use crate::cluster::{Cluster, Marker};
+use crate::error::Error;
+use crate::name::Name;
+use crate::protocol::{CONTROL_SOCKET, Channel, NodeState, Request, Response, Status};
+use crate::spec::{Kind, PortMapping};
+use crate::{kubeconfig, real, simulated};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -18,6 +22,7 @@ pub enum State {
     Starting,
     Running,
     Unresponsive,
+    Stopped,
     Crashed,
 }
 
@@ -38,7 +43,7 @@ pub struct Summary {
 impl Cluster {
     /// Returns the status after the request.
     pub async fn request(&self, request: &Request) -> Result<Status> {
-        let unavailable = || if self.is_alive() { Error::Starting(self.name.clone()) } else { self.crashed() };
+        let unavailable = || if self.is_alive() { Error::Starting(self.name.clone()) } else { self.not_running() };
         let (socket, _directory) = self.socket(CONTROL_SOCKET)?;
         let mut channel = Channel::new(UnixStream::connect(socket).await.map_err(|_| unavailable())?);
         channel.send(request).await?;
@@ -48,7 +53,8 @@ impl Cluster {
     pub async fn summary(&self) -> Summary {
         let (state, status) = match tokio::time::timeout(STATUS_TIMEOUT, self.request(&Request::Status)).await {
             Ok(Ok(status)) => (State::Running, status),
-            Ok(Err(_)) => (if self.is_alive() { State::Starting } else { State::Crashed }, Status::default()),
+            Ok(Err(_)) if self.is_alive() => (State::Starting, Status::default()),
+            Ok(Err(_)) => (if self.has(Marker::Stopped) { State::Stopped } else { State::Crashed }, Status::default()),
             Err(_) => (State::Unresponsive, Status::default()),
         };
         let (kind, created) = self.record().ok().map(|record| (record.spec.kind, record.created)).unzip();

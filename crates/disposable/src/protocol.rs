@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,8 @@ use tokio::net::UnixStream;
 
 /// In the cluster's directory, once the cluster is ready.
 pub const CONTROL_SOCKET: &str = "control.sock";
+/// After `accept` fails, as it does without free file descriptors.
+pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// From a starting supervisor to the command that created it.
 #[derive(Serialize, Deserialize)]
@@ -30,6 +33,8 @@ pub enum Request {
     Start(Vec<String>),
     Partition(Vec<String>),
     Heal,
+    /// The supervisor exits instead of responding.
+    Shutdown,
 }
 
 pub type Response = Result<Status, String>;

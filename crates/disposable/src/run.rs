@@ -12,8 +12,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
 
+use crate::cluster::Cluster;
 use crate::create::Attached;
-use crate::{Cluster, Spec, report};
+use crate::progress::report;
+use crate::spec::Spec;
 
 // Exit codes as in a shell.
 const NOT_EXECUTABLE: i32 = 126;

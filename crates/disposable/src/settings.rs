@@ -4,7 +4,8 @@ use anyhow::Result;
 use lifecycle::config::{self, Scope, Shape, Sources, Values};
 use serde_json::Value;
 
-use crate::{Error, Spec};
+use crate::error::Error;
+use crate::spec::Spec;
 
 /// These identify one node, or need the host.
 const MANAGED: &str = "node-name node-ip node-external-ip service container-runtime-endpoint";
@@ -16,8 +17,9 @@ pub fn is_in(list: &str, name: &str) -> bool {
 }
 
 pub fn load(spec: &Spec) -> Result<Values> {
-    let Some(path) = &spec.config else { return Ok(Values::default()) };
-    let values = Sources { text: pki::files::read_required(path)?, path: Some(path.clone()), ..Sources::default() }.values()?;
+    let in_file = || spec.config.as_deref().map(pki::files::read_required);
+    let Some(text) = spec.config_text.clone().map(Ok).or_else(in_file).transpose()? else { return Ok(Values::default()) };
+    let values = Sources { text, path: spec.config.clone(), ..Sources::default() }.values()?;
     let is_real = spec.kind.is_real();
     match values.0.keys().find(|key| !applies(key, is_real)) {
         Some(key) => Err(Error::Setting { key: key.clone(), kind: if is_real { "real" } else { "simulated" } }.into()),

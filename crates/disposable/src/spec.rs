@@ -1,6 +1,5 @@
 //! What the user asks for, checked before anything is created.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::path::PathBuf;
@@ -8,31 +7,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::error::Error;
 
-/// Leaves room for `-control-plane2` in a host name.
-const MAX_NAME_LENGTH: usize = 40;
 /// They share a /24.
 const MAX_REAL_NODES: u32 = 250;
-
-/// Valid as a file name and as the prefix of node names.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Name(String);
-
-impl FromStr for Name {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        let is_label = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) && text.trim_matches('-') == text;
-        (is_label && (1..=MAX_NAME_LENGTH).contains(&text.len())).then(|| Self(text.to_owned())).ok_or(Error::InvalidName)
-    }
-}
-
-impl fmt::Display for Name {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(&self.0)
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
@@ -55,19 +33,33 @@ impl FromStr for PortMapping {
     }
 }
 
-/// All paths are absolute.
-#[derive(Clone, Serialize, Deserialize)]
+/// All paths are absolute. Earlier releases read it too, so a new field needs a default.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Spec {
     /// Includes the control planes, but not the nodes of a backup.
     pub nodes: u32,
     pub kind: Kind,
     /// A configuration file of `oxikube up`.
     pub config: Option<PathBuf>,
+    /// Its text, if the command has read it. The path is then only for messages.
+    pub config_text: Option<String>,
+    /// Where the host serves the API. Port 0 is a free one.
+    pub api_address: Option<SocketAddr>,
+    /// Replaces `oxikube-NAME`.
+    pub context: Option<String>,
+    /// Keep the files if the cluster fails to start.
+    pub retain: bool,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub enum Kind {
-    Real { control_planes: u32, ports: Vec<PortMapping>, registries: Option<PathBuf> },
+    Real {
+        control_planes: u32,
+        ports: Vec<PortMapping>,
+        registries: Option<PathBuf>,
+    },
+    #[default]
     Simulated,
     Copy(Backup),
 }
@@ -102,26 +94,22 @@ impl Kind {
 }
 
 impl Spec {
+    pub(crate) fn api_address(&self) -> SocketAddr {
+        self.api_address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into())
+    }
+
     pub(crate) fn check(&self) -> Result<(), Error> {
         let (min, max) = if self.kind.is_real() { (self.kind.default_nodes(), MAX_REAL_NODES) } else { (0, kubelet::hollow::MAX_NODES) };
         if !(min..=max).contains(&self.nodes) {
             return Err(Error::NodeCount { min, max });
         }
-        if self.kind.is_real() { crate::real::check_host() } else { Ok(()) }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_are_dns_labels() {
-        assert!("ci-42".parse::<Name>().is_ok());
-        for text in ["", "..", "a/b", "-a", "a-", "A", "a b", "é", &"a".repeat(41)] {
-            assert!(text.parse::<Name>().is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn ports_are_published_on_loopback_by_default() {

@@ -14,7 +14,7 @@ use namespaces::Handle;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use super::GATEWAY;
+use super::plan::GATEWAY;
 use super::ports::{accept, relay, reset};
 
 const DNS_PORT: u16 = 53;

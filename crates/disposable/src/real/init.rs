@@ -12,7 +12,7 @@ use rustix::process::WaitOptions;
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{GATEWAY, PROGRAMS, inside};
+use super::plan::{GATEWAY, PROGRAMS, inside};
 use crate::cluster::create_directory;
 
 /// This binary, in a node.

@@ -4,65 +4,33 @@ mod egress;
 pub mod init;
 mod node;
 mod nodes;
+mod plan;
 mod ports;
 
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use base::Tasks;
-use ipnet::Ipv4Net;
-use lifecycle::config::{self, Config, Scope, Values};
+use lifecycle::config::{self, Config, Scope, Sources, Values};
 use lifecycle::layout;
 use serde_json::json;
 
 use self::node::Node;
 pub use self::node::{cgroup_prefix, command, data_directory, save};
 pub use self::nodes::Nodes;
+use self::plan::inside;
+pub use self::plan::{Plan, check_host};
 use self::ports::Published;
-use crate::supervisor::Progress;
-use crate::{Cluster, Error, PortMapping, kubeconfig, settings};
-
-/// The switch's address. Clusters never see one another, so all use this subnet, which is reserved for testing (RFC 2544).
-const GATEWAY: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 19, 255, 254), 24);
-/// With their Debian packages.
-const PROGRAMS: [(&str, &str); 6] = [
-    ("containerd", "containerd"),
-    ("ctr", "containerd"),
-    ("runc", "runc"),
-    ("nft", "nftables"),
-    ("unshare", "util-linux"),
-    ("nsenter", "util-linux"),
-];
-
-pub struct Plan<'a> {
-    pub id: u64,
-    pub nodes: u32,
-    pub control_planes: u32,
-    pub ports: &'a [PortMapping],
-    pub registries: Option<&'a Path>,
-    pub values: Values,
-}
-
-pub fn check_host() -> Result<(), Error> {
-    if !rustix::process::geteuid().is_root() {
-        return Err(Error::NeedsRoot);
-    }
-    let missing = PROGRAMS.into_iter().find(|(program, _)| host::programs::find(program).is_none());
-    missing.map_or(Ok(()), |(program, package)| Err(Error::MissingProgram { program, package }))
-}
-
-/// Where the absolute `path` of a node is, given its root directory.
-fn inside(root: &Path, path: impl AsRef<Path>) -> PathBuf {
-    root.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
-}
+use crate::cluster::Cluster;
+use crate::progress::Progress;
+use crate::{kubeconfig, settings};
 
 pub async fn start(cluster: &Cluster, plan: &Plan<'_>, tasks: &Tasks, progress: &Progress) -> Result<Nodes> {
     let config = Config::from_values(&plan.values)?;
     let mut published = plan.ports.iter().map(Published::port).collect::<Result<Vec<_>>>()?;
-    let api = Published::api_server(config.apiserver_bind_port)?;
-    let api_port = api.host_port()?;
+    let api = Published::api_server(plan.api_address, config.apiserver_bind_port)?;
+    let api_address = api.address()?;
     published.push(api);
     if let Err(error) = lifecycle::daemon::leave_session() {
         progress.say(format!("Warning: the cluster stays in this login session and may be killed at logout: {error}"));
@@ -71,11 +39,23 @@ pub async fn start(cluster: &Cluster, plan: &Plan<'_>, tasks: &Tasks, progress: 
     egress::start(nodes.switch(), &config, tasks)?;
     published.into_iter().for_each(|port| port.start(nodes.switch(), nodes.watch(), tasks));
     progress.say(format!("Starting {} node(s)", plan.nodes));
-    form_cluster(&nodes, plan, progress).await?;
-    nodes.server = kubeconfig::publish(cluster, &inside(&nodes.all[0].root, layout::CONFIG).join("admin.conf"), api_port)?;
+    if cluster.is_formed() {
+        namespaces::remove_cgroups(&cgroup_prefix(plan.id))?;
+        // Together, because control planes wait for quorum.
+        futures::future::try_join_all(nodes.all.iter().map(|node| nodes.start(node))).await?;
+    } else {
+        form_cluster(&nodes, plan, progress).await?;
+    }
+    nodes.server = kubeconfig::publish(cluster, &inside(&nodes.all[0].root, layout::CONFIG).join("admin.conf"), api_address)?;
     let client = client::from_kubeconfig(&cluster.kubeconfig(), "oxikube", None).await?;
     crate::readiness::wait(&client, if config.has_external_cni() { 0 } else { nodes.all.len() }, Duration::from_secs(config.wait)).await?;
     Ok(nodes)
+}
+
+/// The settings of the first control plane.
+pub fn stored_settings(cluster: &Cluster) -> Result<Values> {
+    let path = inside(&cluster.directory.join(format!("nodes/{}-control-plane", cluster.name)), layout::CONFIG).join(config::FILE_NAME);
+    Ok(Sources { text: pki::files::read_required(&path)?, path: Some(path), ..Sources::default() }.values()?)
 }
 
 async fn form_cluster(nodes: &Nodes, plan: &Plan<'_>, progress: &Progress) -> Result<()> {
@@ -107,6 +87,7 @@ fn configure(node: &Node, plan: &Plan<'_>, join: &Values) -> Result<()> {
     let mut values = Values::default();
     values.set("node-name", json!(node.name));
     values.set("backup-interval", json!("0s"));
+    values.set("apiserver-cert-extra-sans", json!([plan.api_address.ip()]));
     values.merge(&plan.values);
     values.0.retain(|key, _| node.is_control_plane || (config::scope(key) == Some(Scope::Node) && !key.starts_with("ingress")));
     values.merge(join);

@@ -7,8 +7,9 @@ use anyhow::{Context, Result, anyhow, ensure};
 use lifecycle::{Layout, layout};
 use namespaces::Handle;
 
-use super::{GATEWAY, Plan, init, inside};
-use crate::Cluster;
+use super::init;
+use super::plan::{GATEWAY, Plan, inside};
+use crate::cluster::Cluster;
 
 /// Any other variable could refer to the host's files, session or clusters.
 const INHERITED: &str = "PATH OXIKUBE_LOG HTTP_PROXY HTTPS_PROXY http_proxy https_proxy";
@@ -49,7 +50,7 @@ impl Node {
         if !log.exists() {
             return error;
         }
-        anyhow!("{error:#}\nThe cluster is deleted. The end of the node's log:\n{}", kubeadm::daemon::tail(&log, 10))
+        anyhow!("{error:#}\nThe end of the node's log:\n{}", kubeadm::daemon::tail(&log, 10))
     }
 
     pub fn cgroup(&self) -> String {

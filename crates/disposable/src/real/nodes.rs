@@ -7,10 +7,11 @@ use namespaces::{Handle, Isolation, Namespaces, Switch};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::GATEWAY;
 use super::node::Node;
-use crate::protocol::Status;
-use crate::{Cluster, Error, NodeState, NodeStatus, Request};
+use super::plan::GATEWAY;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::protocol::{NodeState, NodeStatus, Request, Status};
 
 /// The bridge with the gateway.
 const MAIN_BRIDGE: &str = "lan";
@@ -80,6 +81,7 @@ impl Nodes {
                 futures::future::join_all(starts).await.into_iter().try_for_each(|started| started.map(drop))?;
             }
             Request::Partition(names) => self.partition(&self.select(&names)?)?,
+            Request::Shutdown => self.all.iter().try_for_each(|node| self.stop(node))?,
             Request::Heal => self.all.iter().try_for_each(|node| self.rewire(node, None))?,
         }
         Ok(Status { server: self.server.clone(), node_count: self.all.len(), nodes: self.statuses.borrow().clone() })

@@ -1,7 +1,7 @@
 //! Publishes TCP ports of the nodes on the host. Each connection goes to the first reachable node that accepts it, so it fails over like a load balancer.
 
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -10,8 +10,9 @@ use namespaces::Handle;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
-use crate::supervisor::ACCEPT_PAUSE;
-use crate::{Error, NodeState, NodeStatus, PortMapping};
+use crate::error::Error;
+use crate::protocol::{ACCEPT_PAUSE, NodeState, NodeStatus};
+use crate::spec::PortMapping;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const BUFFER_BYTES: usize = 64 << 10;
@@ -40,14 +41,13 @@ impl Published {
         Ok(Self { listener: TcpListener::from_std(listener)?, target: Target { port: mapping.node, control_planes_only: false } })
     }
 
-    /// On a free loopback port.
-    pub fn api_server(port: u16) -> Result<Self> {
-        let Self { listener, .. } = Self::port(&PortMapping { host: (Ipv4Addr::LOCALHOST, 0).into(), node: port })?;
+    pub fn api_server(host: SocketAddr, port: u16) -> Result<Self> {
+        let Self { listener, .. } = Self::port(&PortMapping { host, node: port })?;
         Ok(Self { listener, target: Target { port, control_planes_only: true } })
     }
 
-    pub fn host_port(&self) -> Result<u16> {
-        Ok(self.listener.local_addr()?.port())
+    pub fn address(&self) -> Result<SocketAddr> {
+        Ok(self.listener.local_addr()?)
     }
 
     pub fn start(self, switch: Handle, nodes: watch::Receiver<Vec<NodeStatus>>, tasks: &Tasks) {

@@ -11,10 +11,10 @@ use lifecycle::secrets_encryption::{key_file, provider_config};
 use lifecycle::{Layout, layout};
 use serde_json::{Value, json};
 
-use crate::Backup;
 use crate::cluster::create_directory;
+use crate::progress::{Progress, report};
 use crate::settings::is_in;
-use crate::supervisor::Progress;
+use crate::spec::Backup;
 
 /// An allowlist, because other settings can name the original's files and servers.
 const KEPT_SETTINGS: &str = "service-cidr pod-network-cidr service-dns-domain";
@@ -37,7 +37,7 @@ pub async fn restore(backup: &Backup, layout: Layout, overrides: &Values, progre
 
 fn extract(backup: &Backup, layout: &Layout, progress: &Progress) -> Result<Contents> {
     let identities = backup.identity.as_deref().map(Identities::load).transpose()?.unwrap_or_default();
-    let (mut file, mut log) = (File::open(&backup.file)?, backup::Progress::new(crate::report));
+    let (mut file, mut log) = (File::open(&backup.file)?, backup::Progress::new(report));
     let staging = Destination { path: layout.restore_staging(), with_volumes: false };
     create_directory(&staging.path, 0o700)?;
     progress.say(format!("Reading the backup ({})", backup::human_bytes(file.metadata()?.len())));

@@ -4,7 +4,6 @@ mod copy;
 mod sandbox;
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +23,12 @@ use lifecycle::{Installation, addons, credentials};
 use serde_json::json;
 use store::{Engine, EngineOptions};
 
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::progress::{Progress, report};
 use crate::protocol::Status;
-use crate::supervisor::Progress;
-use crate::{Cluster, Error, Kind, Spec, kubeconfig, readiness, settings};
+use crate::spec::{Kind, Spec};
+use crate::{kubeconfig, readiness, settings};
 
 const DATASTORE_SOCKET: &str = "run/etcd.sock";
 /// Each provisioner keeps its own watches and caches.
@@ -34,16 +36,21 @@ const MAX_PROVISIONERS: usize = 100;
 
 pub async fn start(cluster: &Cluster, spec: &Spec, mut values: Values, tasks: &Tasks, progress: &Progress) -> Result<Status> {
     let is_copy = matches!(spec.kind, Kind::Copy(_));
-    let engine = if let Kind::Copy(backup) = &spec.kind {
+    let (is_new, address) = (!cluster.is_formed(), spec.api_address());
+    if let Kind::Copy(backup) = &spec.kind {
         sandbox::forbid_connections()?;
-        values = copy::restore(backup, cluster.layout(), &values, progress).await?;
-        Engine::open(&cluster.layout().store(), EngineOptions::default(), tasks)?
-    } else {
-        Engine::in_memory(EngineOptions::default(), tasks)
+        if is_new {
+            values = copy::restore(backup, cluster.layout(), &values, progress).await?;
+        }
+    }
+    let engine = match is_copy || !cluster.record()?.is_temporary() {
+        true => Engine::open(&cluster.layout().store(), EngineOptions::default(), tasks)?,
+        false => Engine::in_memory(EngineOptions::default(), tasks),
     };
-    let node = install(cluster, values)?;
+    values.set("apiserver-cert-extra-sans", json!([address.ip()]));
+    let node = if is_new { install(cluster, values)? } else { Installation::require(&cluster.layout())? };
     serve_datastore(cluster, &engine, tasks).await?;
-    let options = apiserver::Options { bind_address: Ipv4Addr::LOCALHOST.into(), secure_port: 0, ..components::apiserver(&node)? };
+    let options = apiserver::Options { bind_address: address.ip(), secure_port: address.port(), ..components::apiserver(&node)? };
     let server = ApiServer::new(if is_copy { copy::isolate(options) } else { options }, Arc::new(engine))?;
     ensure!(!(is_copy && server.needs_kms_plugin()), Error::NeedsKms);
     let port = server.serve(tasks).await?.port();
@@ -53,11 +60,11 @@ pub async fn start(cluster: &Cluster, spec: &Spec, mut values: Values, tasks: &T
     } else {
         addons::ensure(&admin, &node).await?;
     }
-    let node_count = start_nodes(&server, &admin, &node, spec.nodes, tasks).await?;
+    let node_count = start_nodes(&server, &admin, &node, if is_new { spec.nodes } else { 0 }, tasks).await?;
     start_controllers(&server, &node, tasks).await?;
     // The original may have changed the binding that admin.conf relies on.
     let credentials = node.layout.config.join(if is_copy { "super-admin.conf" } else { "admin.conf" });
-    let url = kubeconfig::publish(cluster, &credentials, port)?;
+    let url = kubeconfig::publish(cluster, &credentials, (address.ip(), port).into())?;
     readiness::wait(&admin, node_count, Duration::from_secs(node.config.wait)).await?;
     Ok(Status { server: url, node_count, nodes: Vec::new() })
 }
@@ -88,7 +95,7 @@ async fn serve_datastore(cluster: &Cluster, engine: &Engine, tasks: &Tasks) -> R
 pub async fn save(cluster: &Cluster, file: &Path) -> Result<()> {
     let ((socket, _directory), file) = (cluster.socket(DATASTORE_SOCKET)?, file.to_owned());
     let request = lifecycle::backups::request(&Installation::require(&cluster.layout())?, etcd::snapshot::Source::Socket(socket))?;
-    tokio::task::spawn_blocking(move || backup::save(&request, &file, &mut backup::Progress::new(crate::report))).await??;
+    tokio::task::spawn_blocking(move || backup::save(&request, &file, &mut backup::Progress::new(report))).await??;
     Ok(())
 }
 

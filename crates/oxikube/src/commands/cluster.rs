@@ -1,10 +1,11 @@
 //! `oxikube cluster`.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
-use disposable::{Backup, Cluster, Error, Kind, Name, NodeState, PortMapping, Request, Spec, State, Summary};
+use anyhow::{Context, Result};
+use disposable::{Backup, Cluster, Destination, Error, Kind, Name, NodeState, PortMapping, Request, Spec, State, Summary};
 use lifecycle::{hints, say};
 use rustix::fs::Mode;
 
@@ -24,7 +25,17 @@ pub enum Command {
         /// File to add the context to [default: $KUBECONFIG or ~/.kube/config]
         #[arg(long, value_name = "FILE", value_parser = absolute)]
         kubeconfig: Option<PathBuf>,
+        /// Name of the context; Tilt and Skaffold treat kind-NAME as a local cluster
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        context: Option<String>,
+        /// Keep the files and logs if the cluster fails to start
+        #[arg(long)]
+        retain: bool,
     },
+    /// Stop clusters, keeping their objects, images and volumes
+    Stop(Clusters),
+    /// Start clusters after a stop, a reboot or a crash
+    Start(Clusters),
     /// Run a command against a temporary cluster, and exit with its exit code
     Run {
         #[command(flatten)]
@@ -79,6 +90,32 @@ pub enum Command {
 }
 
 #[derive(clap::Args)]
+pub struct Clusters {
+    /// Names of the clusters
+    #[arg(required_unless_present = "all")]
+    names: Vec<Name>,
+    /// All of this user's clusters
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+}
+
+impl Clusters {
+    /// One cluster's failure does not hold up the others.
+    async fn for_each(self, done: &str, action: impl AsyncFn(&Cluster) -> Result<()>) -> Result<()> {
+        let clusters = if self.all { Cluster::all()? } else { self.names.iter().map(Cluster::find).collect::<Result<_>>()? };
+        let mut failures = Vec::new();
+        for cluster in clusters {
+            match action(&cluster).await {
+                Ok(()) => say!("Cluster {} is {done}.", cluster.name),
+                Err(error) => failures.push(format!("{error:#}")),
+            }
+        }
+        anyhow::ensure!(failures.is_empty(), failures.join("\n"));
+        Ok(())
+    }
+}
+
+#[derive(clap::Args)]
 pub struct Nodes {
     /// Name of the cluster
     name: Name,
@@ -107,8 +144,11 @@ pub struct Options {
     /// File with the age private key of an encrypted backup
     #[arg(long, value_name = "FILE", value_parser = absolute, requires = "from")]
     identity: Option<PathBuf>,
-    /// Configuration file of `oxikube up`, for all nodes
-    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    /// Address of the API server on the host [default: a free port of 127.0.0.1]
+    #[arg(long, value_name = "IP:PORT")]
+    api_address: Option<SocketAddr>,
+    /// Configuration file of `oxikube up`, for all nodes; - is the standard input
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// registries.yaml with mirrors and credentials, for all nodes
     #[arg(long, value_name = "FILE", value_parser = absolute, conflicts_with_all = ["simulated", "from"])]
@@ -116,22 +156,39 @@ pub struct Options {
 }
 
 impl Options {
-    fn spec(self) -> Spec {
+    fn spec(self) -> Result<Spec> {
         let kind = match self.from {
             Some(file) => Kind::Copy(Backup { file, identity: self.identity }),
             None if self.simulated => Kind::Simulated,
             None => Kind::Real { control_planes: self.control_planes, ports: self.port, registries: self.registries },
         };
-        Spec { nodes: self.nodes.unwrap_or(kind.default_nodes()), kind, config: self.config }
+        Ok(Spec {
+            nodes: self.nodes.unwrap_or(kind.default_nodes()),
+            kind,
+            config_text: self.config.as_deref().map(read_input).transpose()?,
+            config: self.config,
+            api_address: self.api_address,
+            ..Spec::default()
+        })
     }
+}
+
+/// A file, or for `-` the standard input. The supervisor could open neither that nor a shell's `<(...)`.
+pub fn read_input(path: &Path) -> Result<String> {
+    let text = if path == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(path) };
+    text.with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// `umask`: the one that this process was started with.
 pub async fn run(command: Command, umask: Mode) -> Result<()> {
     match command {
-        Command::Create { name, options, kubeconfig } => create(&name, options.spec(), kubeconfig).await,
+        Command::Create { name, options, kubeconfig, context, retain } => {
+            create(&name, Spec { context, retain, ..options.spec()? }, kubeconfig).await
+        }
+        Command::Stop(clusters) => clusters.for_each("stopped", Cluster::stop).await,
+        Command::Start(clusters) => clusters.for_each("running", disposable::start).await,
         Command::Run { options, command } => {
-            let outcome = disposable::run(options.spec(), &command[0], &command[1..], umask).await;
+            let outcome = async { disposable::run(options.spec()?, &command[0], &command[1..], umask).await }.await;
             std::process::exit(outcome.inspect_err(|error| eprintln!("Error: {error:#}")).unwrap_or(CLUSTER_FAILED))
         }
         Command::List { output } => list(output).await,
@@ -156,10 +213,12 @@ pub async fn run(command: Command, umask: Mode) -> Result<()> {
 
 async fn create(name: &Name, spec: Spec, kubeconfig: Option<PathBuf>) -> Result<()> {
     let started = base::clock::monotonic();
-    let (cluster, path) = disposable::create(name, spec, kubeconfig).await?;
+    let destination = Destination::find(kubeconfig)?;
+    let cluster = disposable::create(name, spec, &destination, disposable::report).await?;
     say!("Cluster {name} is ready ({:.1} s).", started.elapsed().as_secs_f64());
-    say!("The current context in {} is now {}.", path.display(), cluster.context());
+    say!("The current context in {} is now {}.", destination.path.display(), cluster.context());
     say!("To delete the cluster: {}oxikube cluster delete {name}", hints::sudo());
+    destination.warning().iter().for_each(|warning| disposable::report(warning));
     Ok(())
 }
 
@@ -199,7 +258,7 @@ async fn list(format: Format) -> Result<()> {
         Format::Text => print_table(["NAME", "KIND", "STATUS", "NODES", "SERVER", "PORTS"], summaries.iter().map(row)),
     }
     for Summary { name, .. } in summaries.iter().filter(|summary| summary.state == State::Crashed) {
-        eprintln!("To remove the crashed cluster: {}oxikube cluster delete {name}", hints::sudo());
+        eprintln!("To restart the crashed cluster: {}oxikube cluster start {name}", hints::sudo());
     }
     Ok(())
 }

@@ -51,8 +51,14 @@ pub fn run(binary: &Path) -> Result<()> {
     let backup = nobody.home.join("backup");
     save_original(original, &backup)?;
 
-    let created = root.oxikube("cluster create copy --from").arg(&backup).output()?;
+    let (admin, before) = (original.kubeconfig(), std::fs::read(original.kubeconfig())?);
+    let created = root.oxikube("cluster create copy --from").arg(&backup).env("KUBECONFIG", &admin).output()?;
     let notes = String::from_utf8_lossy(&created.stderr);
+    ensure!(std::fs::read(&admin)? == before, "cluster create changed the node's admin.conf");
+    ensure!(notes.contains(&format!("export KUBECONFIG='{}/.kube/config'", root.home.display())), "{notes}");
+    refuses(root, &[(&format!("cluster create other --simulated --kubeconfig {}", admin.display()), "belongs to a node")])?;
+    // The checks below then cover a restarted copy.
+    root.run("cluster stop copy").and_then(|_| root.run("cluster start copy"))?;
     ensure!(created.status.success() && notes.contains("skipped: guard") && notes.contains("removed: v1.remote.test"), "{notes}");
     rehearse(root)?;
     credentials_are_separate(root, original)?;

@@ -28,9 +28,22 @@ fn refuses(user: &User<'_>, cases: &[(&str, &str)]) -> Result<()> {
 }
 
 fn crash(user: &User<'_>, name: &str) -> Result<()> {
+    signal(user, name, "-KILL", "Crashed")
+}
+
+/// What a reboot does to a cluster, followed by `cluster start`.
+fn reboot(user: &User<'_>, name: &str) -> Result<()> {
+    let server = user.listed(name)?["server"].clone();
+    signal(user, name, "-TERM", "Stopped")?;
+    user.run(&format!("cluster start {name}"))?;
+    ensure!(user.listed(name)?["server"] == server, "the API server moved from {server}");
+    Ok(())
+}
+
+fn signal(user: &User<'_>, name: &str, signal: &str, state: &str) -> Result<()> {
     let pid = fs::read_to_string(user.clusters().join(name).join("supervisor.pid"))?;
-    run(user.host.command("kill").args(["-KILL", pid.trim()]))?;
-    prints(user, "cluster list", "Crashed")
+    run(user.host.command("kill").args([signal, pid.trim()]))?;
+    prints(user, "cluster list", state)
 }
 
 fn nothing_is_left(user: &User<'_>) -> Result<()> {

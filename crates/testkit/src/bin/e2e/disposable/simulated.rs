@@ -10,7 +10,7 @@ use testkit::host::{fails_with, output};
 use testkit::wait;
 use testkit::workstation::{NOBODY, User, Workstation};
 
-use super::{TIMEOUT, crash, nothing_is_left, prints, refuses};
+use super::{TIMEOUT, crash, nothing_is_left, prints, reboot, refuses};
 
 /// A CRD, and a pod with a local-path volume.
 pub const OBJECTS: &str = "
@@ -50,6 +50,7 @@ pub fn run(binary: &Path) -> Result<()> {
     ensure!(nodes.matches(" Ready").count() == 3, "{nodes}");
     controllers(user)?;
     bad_input(user)?;
+    reboot(user, "dev")?;
     user.run("cluster save dev fixture")?;
     crash(user, "dev")?;
     refuses(user, &[("cluster create dev --simulated", "left over from a crash"), ("cluster save dev other", "cluster delete dev")])?;
