@@ -200,8 +200,8 @@ where
         request.headers_mut().insert(header::USER_AGENT, self.agent.clone());
         if let Some(user) = &self.user {
             request.extensions_mut().insert(InProcessUser::clone(user));
-        } else if let Some(id) = crate::servers::pinned_cluster(&self.host) {
-            request.headers_mut().insert(crate::servers::CLUSTER_ID, id);
+        } else {
+            crate::servers::add_pins(&self.host, request.headers_mut());
         }
         let wait = self.limit.as_ref().map(|limit| limit.lock().reserve(base::clock::monotonic())).unwrap_or_default();
         let (inner, host, method) = (self.inner.clone(), self.host.clone(), request.method().clone());

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use http::{HeaderName, HeaderValue, Request, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
@@ -38,18 +38,43 @@ static KNOWN: RwLock<Option<HashMap<String, Arc<Servers>>>> = RwLock::new(None);
 /// Names the cluster that a request is meant for. An API server of any other cluster responds with 503, even under the same CA.
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("oxikube-cluster-id");
 
+/// Names the epoch that a request is meant for. Each restore of a cluster begins a new one.
+pub const EPOCH: HeaderName = HeaderName::from_static("oxikube-epoch");
+
 /// By the authority of the cluster's URL.
-static PINNED: RwLock<BTreeMap<String, HeaderValue>> = RwLock::new(BTreeMap::new());
+static PINNED: RwLock<BTreeMap<String, HeaderMap>> = RwLock::new(BTreeMap::new());
 
 /// Sends [`CLUSTER_ID`] with every request of this process to the cluster at `url`.
 pub fn pin_cluster(url: &str, id: &str) {
-    if let (Some(authority), Ok(id)) = (url.parse::<Uri>().ok().and_then(|uri| uri.into_parts().authority), HeaderValue::from_str(id)) {
-        PINNED.write().insert(authority.to_string(), id);
+    pin(url, CLUSTER_ID, id);
+}
+
+/// The same for [`EPOCH`].
+pub fn pin_epoch(url: &str, epoch: u64) {
+    pin(url, EPOCH, &epoch.to_string());
+}
+
+/// Lets this process reach whichever cluster is at `url`.
+pub fn unpin(url: &str) {
+    if let Some(key) = pin_key(url) {
+        PINNED.write().remove(&key);
     }
 }
 
-pub(crate) fn pinned_cluster(authority: &str) -> Option<HeaderValue> {
-    PINNED.read().get(authority).cloned()
+fn pin_key(url: &str) -> Option<String> {
+    Some(url.parse::<Uri>().ok()?.authority()?.to_string())
+}
+
+fn pin(url: &str, name: HeaderName, value: &str) {
+    if let (Some(key), Ok(value)) = (pin_key(url), HeaderValue::from_str(value)) {
+        PINNED.write().entry(key).or_default().insert(name, value);
+    }
+}
+
+pub(crate) fn add_pins(authority: &str, headers: &mut HeaderMap) {
+    for (name, value) in PINNED.read().get(authority).into_iter().flatten() {
+        headers.insert(name, value.clone());
+    }
 }
 
 /// Servers of one cluster.

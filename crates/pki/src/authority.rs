@@ -18,6 +18,8 @@ pub const LEAF_DAYS: i64 = 365;
 const DAY_SECONDS: i64 = 86_400;
 /// Certificates begin an hour early, so that a slightly slow clock elsewhere takes them.
 const BACKDATE_SECONDS: i64 = 3600;
+/// 2026-01-01, which no correct clock shows any more.
+const CA_VALID_SINCE: jiff::Timestamp = jiff::Timestamp::constant(1_767_225_600, 0);
 
 #[derive(Debug)]
 pub struct Authority {
@@ -73,9 +75,10 @@ fn dns_san(name: &str) -> Result<SanType> {
 }
 
 impl Authority {
-    /// A new self-signed CA.
+    /// A new self-signed CA. It is backdated to a fixed day, so that it stays valid when a clock that is ahead gets corrected.
     pub fn create(common_name: &str, now: jiff::Timestamp) -> Result<Self> {
-        Self::create_for(common_name, CA_DAYS * DAY_SECONDS, now)
+        let since = now.min(CA_VALID_SINCE);
+        Self::create_for(common_name, now.as_second() - since.as_second() + CA_DAYS * DAY_SECONDS, since)
     }
 
     /// One that holds for so many seconds.
@@ -287,7 +290,7 @@ mod tests {
         let ca = Authority::create("kubernetes", now()).unwrap();
         let early = "2020-01-01T00:00:00Z".parse().unwrap();
         let text = ca.certificate.check_time(early).unwrap_err().to_string();
-        assert!(text.contains("2026-11-20T23:00:00Z") && text.contains("2020-01-01T00:00:00Z"), "{text}");
+        assert!(text.contains("2025-12-31T23:00:00Z") && text.contains("2020-01-01T00:00:00Z"), "{text}");
         let late = "2046-01-01T00:00:00Z".parse().unwrap();
         assert!(matches!(ca.certificate.check_time(late), Err(Error::Expired { .. })));
     }

@@ -108,7 +108,7 @@ pub fn ensure_leaf(stem: &Path, leaf: &Leaf, authority: &Authority, now: jiff::T
     if let (Some(pem), Some(key_pem)) = (files::read(&certificate)?, files::read(&key)?) {
         let current = Certificate::from_pem(&pem).map_err(|e| e.in_file(&certificate))?;
         let own = PrivateKey::from_pem(&key_pem).map_err(|e| e.in_file(&key))?;
-        if own.public_der() == current.public_der && is_good(&current, leaf, &authority.certificate, now)? {
+        if own.public_der() == current.public_der && is_good(&current, leaf, &authority.certificate, now) {
             return Ok(false);
         }
     }
@@ -147,16 +147,15 @@ pub fn apiserver_leaf(names: &ClusterNames) -> Leaf {
     Leaf::server("kube-apiserver", dns_names, addresses)
 }
 
-/// Whether a certificate can stay. One that is not valid yet is an error, not a reason to make another: the clock is wrong.
-fn is_good(current: &Certificate, wanted: &Leaf, authority: &Certificate, now: jiff::Timestamp) -> Result<bool> {
-    if now < current.not_before {
-        current.check_time(now)?;
-    }
-    Ok(!current.expires_within(RENEW_DAYS, now)
+/// Whether a certificate can stay. One that is not valid yet was issued while the clock was ahead, or the clock is behind now. Either way a
+/// new one works.
+fn is_good(current: &Certificate, wanted: &Leaf, authority: &Certificate, now: jiff::Timestamp) -> bool {
+    current.not_before <= now
+        && !current.expires_within(RENEW_DAYS, now)
         && current.issuer == authority.subject
         && current.common_name == wanted.common_name
         && current.covers(&wanted.dns_names, &wanted.ip_addresses)
-        && crate::verify::is_signed_by(current, authority))
+        && crate::verify::is_signed_by(current, authority)
 }
 
 fn with_extension(stem: &Path, extension: &str) -> PathBuf {
@@ -256,7 +255,7 @@ impl Work {
             let same = parts.0.server == names.server && parts.0.ca_pem().as_deref() == Some(ca_pem);
             if let Some(certificate) = certificate
                 && same
-                && is_good(&certificate, leaf, &ca.certificate, self.now).map_err(|e| e.in_file(&path))?
+                && is_good(&certificate, leaf, &ca.certificate, self.now)
             {
                 return Ok(());
             }
@@ -327,6 +326,14 @@ mod tests {
         ensure(dir.path(), &names(), at("2026-01-01T00:00:00Z")).unwrap();
         let text = ensure(dir.path(), &names(), at("1970-02-01T00:00:00Z")).unwrap_err().to_string();
         assert!(text.contains("ca.crt") && text.contains("1970-02-01") && text.contains("2025-12-31"), "{text}");
+    }
+
+    #[test]
+    fn a_start_in_the_future_is_repaired() {
+        let (dir, now) = (tempfile::tempdir().unwrap(), at("2026-06-01T00:00:00Z"));
+        let future = ensure(dir.path(), &names(), at("2031-01-01T00:00:00Z")).unwrap();
+        assert_eq!(ensure(dir.path(), &names(), now).unwrap().written.len(), 12);
+        crate::verify::check_chain(&files::read_required(&future.paths.pki("apiserver.crt")).unwrap(), &future.ca_pem, true, now).unwrap();
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub mod kubeconfig;
 pub mod layout;
 mod peers;
 pub mod request;
+pub mod service_account;
 pub mod tls;
 pub mod verify;
 
