@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use lifecycle::{Layout, layout};
+use node_state::{Layout, layout};
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 

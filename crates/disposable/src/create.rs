@@ -133,7 +133,7 @@ impl Attached {
 
 fn spawn_supervisor(name: &Name, log: File) -> Result<(Channel, Child)> {
     let (ours, theirs) = UnixStream::pair()?;
-    let mut command = Command::new(lifecycle::upgrade::installed_binary()?);
+    let mut command = Command::new(steps::binary::installed_binary()?);
     command.arg0("oxikube").args(["cluster", "supervise", &name.to_string()]).env(DIRECTORY_VARIABLE, parent_directory()?);
     command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log);
     // The caller's other descriptors, such as a test runner's pipe or the lock of flock(1), must not stay open for the cluster's lifetime.

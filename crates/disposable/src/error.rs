@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use lifecycle::hints::sudo;
+use steps::hints::sudo;
 
 use crate::name::Name;
 

@@ -28,7 +28,7 @@ struct SudoUser {
 
 impl SudoUser {
     fn find() -> Option<Self> {
-        let uid = lifecycle::hints::sudo_user().filter(|_| rustix::process::geteuid().is_root())?;
+        let uid = steps::hints::sudo_user().filter(|_| rustix::process::geteuid().is_root())?;
         let entry = String::from_utf8(Command::new("getent").args(["passwd", &uid.to_string()]).output().ok()?.stdout).ok()?;
         let [_, _, _, gid, _, home, ..] = entry.split(':').collect::<Vec<_>>()[..] else { return None };
         Some(Self { uid, gid: gid.parse().ok()?, home: home.into() })
@@ -193,6 +193,7 @@ impl Drop for Lock {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn cluster(root: &Path, ca: &str) -> Cluster {

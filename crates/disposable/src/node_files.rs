@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lifecycle::layout;
+use node_state::layout;
 
 use crate::cluster::LOG;
 

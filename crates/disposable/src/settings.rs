@@ -1,7 +1,7 @@
 //! `--config`: which settings of `oxikube up` apply to a disposable cluster.
 
 use anyhow::Result;
-use lifecycle::config::{self, Scope, Shape, Sources, Values};
+use node_state::config::{self, Scope, Shape, Sources, Values};
 use serde_json::Value;
 
 use crate::error::Error;
@@ -44,6 +44,7 @@ pub fn to_yaml(values: &Values) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, bail, ensure};
 use base::Tasks;
-use lifecycle::config::Config;
+use node_state::config::Config;
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 
@@ -43,7 +43,7 @@ pub async fn supervise(name: &Name) -> Result<()> {
     });
     let is_unfinished = tokio::select! {
         biased;
-        _ = lifecycle::signals::end() => !cluster.is_formed(),
+        _ = daemon::signals::end() => !cluster.is_formed(),
         _ = tokio::spawn(until_abandoned(creator, received)) => true,
         () = tasks.failed() => bail!("a component failed: {}", tasks.failure()),
         never = &mut serving => never,
@@ -83,7 +83,7 @@ async fn start(cluster: &Cluster, tasks: &Tasks, progress: &Progress) -> Result<
         (false, _) => settings::load(&record.spec)?,
         // The file of --config may be gone or changed.
         (true, true) => real::stored_settings(cluster)?,
-        (true, false) => lifecycle::Installation::require(&cluster.layout())?.sources.values()?,
+        (true, false) => node_state::Installation::require(&cluster.layout())?.sources.values()?,
     };
     base::logging::init(Config::from_values(&values)?.verbosity.into());
     record.spec.api_address = Some(api_address(cluster, record.spec.api_address(), progress));
@@ -114,7 +114,7 @@ async fn serve(
 ) -> Result<std::convert::Infallible> {
     let started = start(cluster, tasks, progress).await?;
     let running = running.get_or_init(|| Arc::new(started));
-    lifecycle::layout::remove(&cluster.directory.join(CONTROL_SOCKET))?;
+    node_state::layout::remove(&cluster.directory.join(CONTROL_SOCKET))?;
     let listener = UnixListener::bind(&cluster.socket(CONTROL_SOCKET)?.0)?;
     cluster.unmark(if cluster.is_formed() { Marker::Stopped } else { Marker::Incomplete })?;
     progress.send(Event::Ready);

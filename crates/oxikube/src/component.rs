@@ -12,9 +12,9 @@ use anyhow::{Context, Result, bail};
 use base::Tasks;
 use clap::Subcommand;
 use client::{Client, LeaderElector, LeaderOptions, Recorder};
+use daemon::failover::Behind;
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use lifecycle::say;
-use lifecycle::servers::Behind;
+use steps::say;
 
 use crate::signals;
 
@@ -144,7 +144,7 @@ impl Component {
             Self::Etcd { proxy: Some(proxy), .. } => {
                 base::logging::init(if proxy.is_debug() { 4 } else { 1 });
                 proxy.start(&tasks).await?;
-                lifecycle::notify_ready();
+                daemon::notify::notify_ready();
             }
             Self::Etcd { proxy: None, options } => {
                 let options = options.resolve()?;
@@ -154,7 +154,7 @@ impl Component {
                 let ready = server.ready();
                 tasks.spawn("systemd readiness", async {
                     if ready.await {
-                        lifecycle::notify_ready();
+                        daemon::notify::notify_ready();
                     }
                 });
                 closing = Some(tokio::spawn(server.run(tasks.clone())));
@@ -162,7 +162,7 @@ impl Component {
             Self::KubeApiserver(options) => {
                 options.log.init();
                 draining = Some(apiserver(*options, &tasks).await?);
-                lifecycle::notify_ready();
+                daemon::notify::notify_ready();
             }
             Self::KubeControllerManager(options) => {
                 options.log.init();
@@ -175,7 +175,7 @@ impl Component {
             Self::Kubelet(options) => {
                 options.log().init();
                 kubelet(*options, &tasks).await?;
-                lifecycle::notify_ready();
+                daemon::notify::notify_ready();
             }
             Self::KubeProxy(options) => {
                 options.log().init();
@@ -229,7 +229,7 @@ async fn end_of<T>(closing: &mut Option<tokio::task::JoinHandle<T>>) -> Result<T
 }
 
 async fn apiserver(options: apiserver::Options, tasks: &Tasks) -> Result<apiserver::ApiServer> {
-    let (kv, others) = (open_store(&options, tasks)?, lifecycle::override_stores(&options, tasks)?);
+    let (kv, others) = (open_store(&options, tasks)?, steps::etcd_config::override_stores(&options, tasks)?);
     let server = apiserver::ApiServer::over(options, kv, others)?;
     server.serve(tasks).await?;
     Ok(server)
@@ -241,7 +241,7 @@ fn open_store(options: &apiserver::Options, tasks: &Tasks) -> Result<Arc<dyn sto
         let engine = store::Engine::open(&options.data_dir, store::EngineOptions::under_cache(), tasks).context("opening the datastore")?;
         return Ok(Arc::new(engine));
     }
-    lifecycle::connect_etcd(&options.etcd_servers, options, tasks).context("--etcd-servers")
+    steps::etcd_config::connect_etcd(&options.etcd_servers, options, tasks).context("--etcd-servers")
 }
 
 async fn connect(kubeconfig: Option<&Path>, agent: &str) -> Result<Client> {

@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     let tool = component::run_plugin(&arguments)
         .or_else(|| kubectl::run_tool(&arguments))
         .or_else(|| etcdctl::run_tool(&arguments))
-        .or_else(|| kubeadm::run_tool(&arguments, &lifecycle::kubeadm_host::Whole));
+        .or_else(|| kubeadm::run_tool(&arguments, &operations::kubeadm_host::Whole));
     if let Some(code) = tool {
         return code;
     }
@@ -154,7 +154,7 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::Cluster(command) => commands::cluster::run(*command, umask).await,
         Command::Certificate(command) => commands::certificate::run(command).await,
         Command::Token(options) => commands::token::run(options).await,
-        Command::Rollback(directories) => lifecycle::upgrade::rollback(&directories.layout()).await,
+        Command::Rollback(directories) => operations::rollback::rollback(&directories.layout()).await,
         Command::Down(options) => commands::down::run(options).await,
         Command::Status(options) => commands::status::run(options).await,
         Command::Why(options) => commands::why::run(options).await,
@@ -178,6 +178,7 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     /// "Kubernetes The Hard Way" for v1.10 to v1.21, and what others made of it.

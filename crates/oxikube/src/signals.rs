@@ -1,6 +1,6 @@
 //! Waits for the signal that stops a component.
 
-use lifecycle::signals::end;
+use daemon::signals::end;
 
 /// Waits for a signal or until a task fails; true for the latter.
 pub async fn end_or_failure(tasks: &base::Tasks) -> bool {

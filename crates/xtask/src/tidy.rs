@@ -48,16 +48,20 @@ const LAYERS: &[(&str, u8)] = &[
     ("why", 2),
     ("etcdctl", 2),
     ("dashboard", 3),
-    ("lifecycle", 3),
-    ("oxikube", 3),
-    ("disposable", 3),
-    ("simulator", 3),
-    ("testkit", 3),
-    ("xtask", 3),
+    ("node-state", 3),
+    ("node-runtime", 4),
+    ("steps", 5),
+    ("daemon", 6),
+    ("operations", 7),
+    ("disposable", 8),
+    ("oxikube", 9),
+    ("simulator", 9),
+    ("testkit", 9),
+    ("xtask", 9),
 ];
 
 /// Who may see `store`: the API server, and what composes or tests it.
-const STORE_USERS: &[&str] = &["etcd", "apiserver", "lifecycle", "disposable", "oxikube", "simulator", "testkit"];
+const STORE_USERS: &[&str] = &["etcd", "apiserver", "steps", "daemon", "operations", "disposable", "oxikube", "simulator", "testkit"];
 
 /// Lines of a source file without its tests.
 const FILE_LIMIT: usize = 800;
@@ -99,10 +103,7 @@ fn layers(metadata: &cargo_metadata::Metadata, faults: &mut Vec<String>) {
         for dependency in package.dependencies.iter().filter(|d| d.kind == DependencyKind::Normal && ours.contains(d.name.as_str())) {
             let other = dependency.name.as_str();
             let other_layer = layer_of.get(other).copied().unwrap_or(u8::MAX);
-            let allowed = other_layer < *layer
-                || (other_layer == *layer && SIDEWAYS.contains(&(name, other)))
-                || *layer == 3
-                || other == "workspace-hack";
+            let allowed = other_layer < *layer || (other_layer == *layer && SIDEWAYS.contains(&(name, other))) || other == "workspace-hack";
             if !allowed {
                 faults.push(format!("crate {name} (layer {layer}) must not depend on {other} (layer {other_layer})"));
             }

@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use base::Tasks;
 use host::Net;
 use ipnet::IpNet;
-use lifecycle::config::Config;
 use namespaces::Handle;
+use node_state::config::Config;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
@@ -106,6 +106,7 @@ async fn ask(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

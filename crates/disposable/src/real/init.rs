@@ -6,7 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use lifecycle::layout;
+use node_state::layout;
 use rustix::mount::{self, MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::process::WaitOptions;
 use tokio::io::AsyncReadExt;
@@ -34,7 +34,7 @@ pub async fn run(root: &Path) -> Result<()> {
     mount_all(&root).context("mounting the node's file systems")?;
     switch_root(&root).context("changing the root directory")?;
     let (mut exits, mut input) = (signal(SignalKind::child())?, tokio::io::stdin());
-    lifecycle::say!("{}", pid.display());
+    steps::say!("{}", pid.display());
     loop {
         tokio::select! {
             _ = exits.recv() => while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {},

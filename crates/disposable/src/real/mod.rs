@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use base::Tasks;
-use lifecycle::config::{self, Config, Scope, Sources, Values};
-use lifecycle::layout;
+use node_state::config::{self, Config, Scope, Sources, Values};
+use node_state::layout;
 use serde_json::json;
 
 use self::node::Node;
@@ -32,7 +32,7 @@ pub async fn start(cluster: &Cluster, plan: &Plan<'_>, tasks: &Tasks, progress: 
     let api = Published::api_server(plan.api_address, config.apiserver_bind_port)?;
     let api_address = api.address()?;
     published.push(api);
-    if let Err(error) = lifecycle::daemon::leave_session() {
+    if let Err(error) = steps::process::leave_session() {
         progress.say(format!("Warning: the cluster stays in this login session and may be killed at logout: {error}"));
     }
     let mut nodes = Nodes::new(cluster, (0..plan.nodes as usize).map(|index| Node::new(cluster, plan, index)).collect())?;

@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use lifecycle::{Layout, layout};
 use namespaces::Handle;
+use node_state::{Layout, layout};
 
 use super::init;
 use super::plan::{GATEWAY, Plan, inside};

@@ -121,7 +121,7 @@ impl Nodes {
         if let Some(running) = &machine.namespaces {
             return Ok(running.handle());
         }
-        let init = [lifecycle::upgrade::installed_binary()?, "cluster".into(), "node-init".into(), node.root.clone()];
+        let init = [steps::binary::installed_binary()?, "cluster".into(), "node-init".into(), node.root.clone()];
         let namespaces = Namespaces::with_holder(Isolation::Full, init).map_err(|error| explain(&self.cluster, &error))?;
         // A fixed MAC address keeps the other nodes' ARP entries valid across a restart.
         self.switch.plug(&node.port(), machine.bridge(), namespaces.handle(), Some(Mac::of_ip(node.address.into())))?;

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
-use lifecycle::config::Values;
+use node_state::config::Values;
 
 use crate::error::Error;
 use crate::spec::PortMapping;

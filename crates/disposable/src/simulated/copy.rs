@@ -6,9 +6,9 @@ use anyhow::{Context, Result};
 use backup::{AtPath, Contents, Destination, Identities};
 use client::Client;
 use etcd::snapshot::SnapshotFile;
-use lifecycle::config::{Sources, Values, arg_name};
-use lifecycle::secrets_encryption::{key_file, provider_config};
-use lifecycle::{Layout, layout};
+use node_state::config::{Sources, Values, arg_name};
+use node_state::installation::encryption::{key_file, provider_config};
+use node_state::{Layout, layout};
 use serde_json::{Value, json};
 
 use crate::cluster::create_directory;
@@ -133,6 +133,7 @@ async fn names_with(admin: &Client, collection: &kube::core::Request, field: &st
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

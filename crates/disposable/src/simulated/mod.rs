@@ -14,13 +14,15 @@ use apiserver::ApiServer;
 use base::Tasks;
 use client::{Api, Client, Common, Recorder, ResourceExt};
 use controllers::{Clients, ControllerManager};
+use daemon::access::{self, Access, Part};
+use daemon::addons;
 use kube::api::ListParams;
 use kubelet::hollow;
-use lifecycle::access::{self, Access, Part};
-use lifecycle::config::{Sources, Values, components};
-use lifecycle::identity::{Datastore, Identity, Role};
-use lifecycle::{Installation, addons, credentials};
+use node_state::Installation;
+use node_state::config::{Sources, Values};
+use node_state::identity::{Datastore, Identity, Role};
 use serde_json::json;
+use steps::{components, credentials};
 use store::{Engine, EngineOptions};
 
 use crate::cluster::Cluster;
@@ -94,7 +96,7 @@ async fn serve_datastore(cluster: &Cluster, engine: &Engine, tasks: &Tasks) -> R
 
 pub async fn save(cluster: &Cluster, file: &Path) -> Result<()> {
     let ((socket, _directory), file) = (cluster.socket(DATASTORE_SOCKET)?, file.to_owned());
-    let request = lifecycle::backups::request(&Installation::require(&cluster.layout())?, etcd::snapshot::Source::Socket(socket))?;
+    let request = steps::backups::request(&Installation::require(&cluster.layout())?, etcd::snapshot::Source::Socket(socket))?;
     tokio::task::spawn_blocking(move || backup::save(&request, &file, &mut backup::Progress::new(report))).await??;
     Ok(())
 }

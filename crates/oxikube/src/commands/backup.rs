@@ -5,9 +5,12 @@ use std::path::PathBuf;
 use anyhow::Result;
 use backup::catalog::Entry;
 use backup::human_bytes;
-use lifecycle::backups::{self, Input, Target};
-use lifecycle::{Installation, say};
+use node_state::Installation;
+use operations::install::Target;
+use operations::restore;
 use serde_json::{Value, json};
+use steps::backups::{self, Input};
+use steps::say;
 
 use super::settings::{BackupSettings, Settings};
 use super::{Directories, Format};
@@ -98,7 +101,7 @@ pub async fn run(command: Command) -> Result<()> {
             let node = Installation { config: backups::settings(&node.layout, &settings.0)?, ..node };
             tokio::task::block_in_place(|| backups::save(&node, file.as_deref(), force))
         }
-        Command::Restore { source, target } => print_summary(backups::restore(&source.into(), &target.into()).await?).await,
+        Command::Restore { source, target } => print_summary(restore::restore(&source.into(), &target.into()).await?).await,
         Command::List { output, directories, settings } => {
             let layout = directories.layout();
             let listings = backups::list(&layout, &backups::settings(&layout, &settings.0)?);
@@ -124,7 +127,7 @@ pub async fn run(command: Command) -> Result<()> {
 }
 
 pub async fn recover_quorum(directories: Directories) -> Result<()> {
-    print_summary(backups::recover_quorum(&directories.layout()).await?).await
+    print_summary(restore::recover_quorum(&directories.layout()).await?).await
 }
 
 /// `None` after a dry run.

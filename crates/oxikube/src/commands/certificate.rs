@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use lifecycle::ca_rotation;
+use operations::rotate_ca;
 
 use super::Directories;
 
@@ -27,5 +27,5 @@ pub enum Command {
 
 pub async fn run(command: Command) -> Result<()> {
     let Command::RotateCa { keep_old_ca, skip_node, timeout, directories } = command;
-    ca_rotation::run(&directories.layout(), &ca_rotation::Options { keep_old: keep_old_ca, skipped: skip_node, timeout }).await
+    rotate_ca::run(&directories.layout(), &rotate_ca::Options { keep_old: keep_old_ca, skipped: skip_node, timeout }).await
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use disposable::{Backup, Cluster, Destination, Error, Kind, Name, NodeState, PortMapping, Request, Spec, State, Summary};
-use lifecycle::{hints, say};
 use rustix::fs::Mode;
+use steps::{hints, say};
 
 use super::{Format, absolute};
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap_complete::Shell;
-use lifecycle::say;
+use steps::say;
 
 /// These parse their own arguments, so clap does not know them.
 const TOOLS: [&str; 4] = ["kubectl", "kubeadm", "etcdctl", "etcdutl"];

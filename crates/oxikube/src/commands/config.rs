@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use lifecycle::{Installation, say};
+use node_state::Installation;
 use serde_json::{Value, json};
+use steps::say;
 
 use super::{Directories, Format};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use dashboard::{Dashboard, Login, OneTimeCode, Tls};
-use lifecycle::say;
+use steps::say;
 
 #[derive(clap::Args)]
 #[command(after_help = "For a shared dashboard where each user signs in with their own token, run: oxikube up --dashboard")]
@@ -46,7 +46,7 @@ pub async fn run(options: Options) -> Result<()> {
         say!("\n  {url}/#login={code}\n");
         tokio::select! {
             Ok(()) = codes.changed() => say!("A browser signed in. To sign in again, open:"),
-            _ = lifecycle::signals::end() => return Ok(()),
+            _ = daemon::signals::end() => return Ok(()),
             () = tasks.failed() => bail!("{}", tasks.failure()),
         }
     }

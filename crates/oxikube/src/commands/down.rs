@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use lifecycle::stop_pods::StopMode;
+use steps::stop_pods::StopMode;
 
 use super::Directories;
 
@@ -24,5 +24,5 @@ pub struct Options {
 
 pub async fn run(options: Options) -> Result<()> {
     base::logging::init(0);
-    lifecycle::down::run(&options.directories.layout(), options.delete_data, StopMode::new(options.timeout, options.force)).await
+    operations::down::run(&options.directories.layout(), options.delete_data, StopMode::new(options.timeout, options.force)).await
 }

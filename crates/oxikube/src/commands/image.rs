@@ -9,9 +9,10 @@ use api::core::v1::{Node, Pod};
 use client::{Api, Client, ResourceExt};
 use futures::StreamExt;
 use kube::api::ListParams;
-use lifecycle::image::share::{Catalog, Entry, Sender};
-use lifecycle::image::{self, Source, Store, Summary};
-use lifecycle::{Installation, Layout, say};
+use node_runtime::image::share::{Catalog, Entry, Sender};
+use node_runtime::image::{self, Source, Store, Summary};
+use node_state::{Installation, Layout};
+use steps::say;
 
 use super::Directories;
 

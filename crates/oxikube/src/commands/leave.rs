@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use lifecycle::stop_pods::StopMode;
+use steps::stop_pods::StopMode;
 
 use super::Directories;
 
@@ -21,5 +21,5 @@ pub struct Options {
 
 pub async fn run(options: Options) -> Result<()> {
     base::logging::init(0);
-    lifecycle::leave::run(&options.directories.layout(), StopMode::new(options.timeout, options.force)).await
+    operations::leave::run(&options.directories.layout(), StopMode::new(options.timeout, options.force)).await
 }

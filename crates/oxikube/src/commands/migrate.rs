@@ -18,5 +18,5 @@ pub struct Options {
 }
 
 pub async fn run(options: Options) -> Result<()> {
-    print_summary(lifecycle::migrate::run(&options.snapshot, &options.from, &options.target.into()).await?).await
+    print_summary(operations::migrate::run(&options.snapshot, &options.from, &options.target.into()).await?).await
 }

@@ -22,7 +22,7 @@ pub mod why;
 
 use std::path::PathBuf;
 
-use lifecycle::{Layout, layout};
+use node_state::{Layout, layout};
 
 /// The directories of a node; every command takes them.
 #[derive(clap::Args, Clone, Debug)]

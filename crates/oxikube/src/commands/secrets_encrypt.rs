@@ -1,8 +1,10 @@
 //! `oxikube secrets-encrypt`.
 
 use anyhow::{Result, bail, ensure};
-use lifecycle::secrets_encryption::{self, Stage, Status};
-use lifecycle::{Installation, say};
+use node_state::Installation;
+use operations::secrets_encrypt;
+use steps::say;
+use steps::secrets_encryption::{Stage, Status};
 
 use super::{Directories, Format};
 
@@ -23,10 +25,10 @@ pub enum Command {
 pub async fn run(command: Command) -> Result<()> {
     match command {
         Command::Status { output, directories } => {
-            report(&secrets_encryption::status(&Installation::require(&directories.layout())?).await?, output)
+            report(&secrets_encrypt::status(&Installation::require(&directories.layout())?).await?, output)
         }
         Command::RotateKeys(directories) => {
-            report(&secrets_encryption::rotate_keys(&Installation::require(&directories.layout())?, progress).await?, Format::Text)
+            report(&secrets_encrypt::rotate_keys(&Installation::require(&directories.layout())?, progress).await?, Format::Text)
         }
     }
 }

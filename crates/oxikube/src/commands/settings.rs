@@ -1,7 +1,7 @@
 //! The flags of `up` and `join` that change the configuration, generated from its table of keys.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use lifecycle::config::{Changes, KEYS, Key, Scope, Shape, with_absolute_path};
+use node_state::config::{Changes, KEYS, Key, Scope, Shape, with_absolute_path};
 use serde_json::{Value, json};
 
 pub struct Settings<const IS_JOIN: bool>(pub Changes);
@@ -118,6 +118,7 @@ impl<const IS_SAVE: bool> FromArgMatches for BackupSettings<IS_SAVE> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -1,8 +1,10 @@
 //! `oxikube status`.
 
 use anyhow::{Result, ensure};
-use lifecycle::status::{self, Health};
-use lifecycle::{Installation, say};
+use node_state::Installation;
+use node_state::report::Health;
+use operations::status;
+use steps::say;
 
 use super::{Directories, Format};
 

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use lifecycle::{Installation, say, support_bundle};
+use node_state::Installation;
+use operations::support_bundle;
+use steps::say;
 
 use super::Directories;
 

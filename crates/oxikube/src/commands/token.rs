@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use lifecycle::{Installation, say, token};
+use node_state::Installation;
+use operations::token;
+use steps::say;
 
 use super::Directories;
 

@@ -3,9 +3,12 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use lifecycle::plan::Step;
-use lifecycle::start::{self, Mode, Outcome, Request};
-use lifecycle::{Installation, hints, notes, say, shortcut, token};
+use node_state::Installation;
+use operations::plan::Step;
+use operations::start::{self, Outcome, Request};
+use operations::token;
+use steps::preflight::Mode;
+use steps::{hints, say, shortcut};
 
 use super::Directories;
 use super::settings::Settings;
@@ -59,7 +62,7 @@ pub async fn run<const IS_JOIN: bool>(options: Options<IS_JOIN>) -> Result<()> {
 
 pub async fn print_summary(node: &Installation, steps: &[Step]) -> Result<()> {
     let hint = |arguments| hints::command(&node.layout, arguments);
-    notes::after_start(node).iter().for_each(|note| say!("\nNote: {note}"));
+    hints::after_start(node).iter().for_each(|note| say!("\nNote: {note}"));
     if !node.is_control_plane() {
         say!("\nThis host is node {} of the cluster at {}. To remove it: {}", node.name(), node.endpoint()?, hint("leave"));
         return Ok(());
@@ -67,7 +70,7 @@ pub async fn print_summary(node: &Installation, steps: &[Step]) -> Result<()> {
     shortcut::offer(&node.layout);
     say!("\nYour cluster is ready. To use it:\n\n{}", hints::first_use(&node.layout));
     if node.config.dashboard {
-        say!("Dashboard: {} (sign in with a bearer token)\n", lifecycle::shared_dashboard::url(node)?);
+        say!("Dashboard: {} (sign in with a bearer token)\n", steps::shared_dashboard::url(node)?);
     }
     if node.is_etcd_member() && steps.iter().any(Step::changes_cluster_settings) {
         say!("Cluster-wide settings changed. To apply them, run `oxikube up` on each other control plane, one at a time.\n");

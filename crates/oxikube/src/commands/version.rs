@@ -1,8 +1,8 @@
 //! `oxikube version`.
 
 use kubelet::node::info::{KUBELET_VERSION, architecture};
-use lifecycle::say;
 use serde_json::json;
+use steps::say;
 
 use super::Format;
 

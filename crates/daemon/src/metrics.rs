@@ -1,0 +1,169 @@
+//! The health and metrics endpoints of the scheduler, the controller manager and the datastore. They are independent of leader election,
+//! so that followers are scraped too, and a port in use is a warning, not a startup error.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use base::scrape::{Family, Kind};
+use base::{Boxed, Tasks};
+use client::Client;
+use futures::FutureExt;
+use node_state::Installation;
+use node_state::report::Check;
+use parking_lot::Mutex;
+use serve::flags::CertificateFiles;
+use serve::secure::{Metrics, ServeError};
+use steps::components::has_arg;
+
+use crate::supervisor::Supervisor;
+
+/// kubeadm's `--listen-metrics-urls`.
+const DATASTORE_URL: &str = "http://127.0.0.1:2381";
+const RETRY: Duration = Duration::from_secs(3);
+
+/// The endpoint of a component that runs under leader election.
+pub struct Endpoint<'a> {
+    pub component: &'static str,
+    /// Its name in the supervisor.
+    pub name: &'static str,
+    /// The operator's flags for the component.
+    pub args: &'a [String],
+    pub address: SocketAddr,
+    pub certificate: CertificateFiles,
+    pub client: Client,
+}
+
+/// The metrics of the component's current run, if it runs on this node.
+#[derive(Clone, Default)]
+pub struct Source(Arc<Mutex<Option<Metrics>>>);
+
+struct Detach(Source);
+
+impl Drop for Detach {
+    fn drop(&mut self) {
+        *self.0.0.lock() = None;
+    }
+}
+
+impl Source {
+    /// Serves `metrics` until `tasks` stop.
+    pub fn attach(&self, metrics: Metrics, tasks: &Tasks) {
+        *self.0.lock() = Some(metrics);
+        let detach = Detach(self.clone());
+        tasks.spawn("metrics", async move {
+            let _detach = detach;
+            std::future::pending().await
+        });
+    }
+
+    fn encode(&self, component: &str) -> Result<String, std::fmt::Error> {
+        const GAUGE: &str = "leader_election_master_status";
+        let current = self.0.lock().clone();
+        let (is_leader, own) = (u8::from(current.is_some()), current.map(|metrics| metrics()).transpose()?.unwrap_or_default());
+        Ok(Family::single(GAUGE, Kind::GAUGE, "1 on the leader, 0 on standby.", &[("name", component)], is_leader.into()) + &own)
+    }
+}
+
+impl Endpoint<'_> {
+    pub async fn start(self, node: &Installation, supervisor: &Supervisor) -> Result<Source> {
+        let (Self { component, name, args, mut address, mut certificate, client }, source) = (self, Source::default());
+        if address.port() == 0 {
+            return Ok(source);
+        }
+        // As with kubeadm and k3s.
+        if !has_arg(args, "bind-address") {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        certificate.client_ca_file.get_or_insert_with(|| node.layout.pki().join("ca.crt"));
+        let (served, reporter) = (source.clone(), supervisor.clone());
+        let server = serve::Secure { metrics: Arc::new(move || served.encode(component)), client, certificate };
+        let start = move |tasks: Tasks| {
+            let (server, serving) = (server.clone(), tasks.clone());
+            let bind = move || {
+                let (server, tasks) = (server.clone(), serving.clone());
+                async move {
+                    match server.start(address, component, &tasks).await {
+                        Err(ServeError::Listen { cause, .. }) if cause.kind() == ErrorKind::AddrInUse => Ok(Port::InUse),
+                        result => anyhow::Ok(result.map(|_| Port::Bound)?),
+                    }
+                }
+                .boxed()
+            };
+            let warning =
+                format!("{component} metrics are not served: {address} is in use. Free it, or set --{component}-arg secure-port=PORT");
+            listen(Box::new(bind), warning, reporter.clone(), tasks)
+        };
+        supervisor.start(name, start).await?;
+        Ok(source)
+    }
+}
+
+/// `urls`: comma-separated.
+pub async fn serve_datastore(frontend: Arc<etcd::Frontend>, urls: Option<&str>, supervisor: &Supervisor, tasks: &Tasks) -> Result<()> {
+    for url in urls.unwrap_or(DATASTORE_URL).split(',').filter(|url| !url.is_empty()).map(str::to_owned) {
+        let warning = format!("datastore metrics are not served: {url} is in use. Free it, or set --etcd-arg listen-metrics-urls=URL");
+        let frontend = frontend.clone();
+        let bind = move || {
+            let (frontend, url) = (frontend.clone(), url.clone());
+            async move {
+                match frontend.listen_metrics(&url).await {
+                    Ok(()) => Ok(Port::Bound),
+                    Err(etcd::Error::Bind { source, .. }) if source.kind() == ErrorKind::AddrInUse => Ok(Port::InUse),
+                    Err(error) => bail!("--etcd-arg listen-metrics-urls: {error}"),
+                }
+            }
+            .boxed()
+        };
+        listen(Box::new(bind), warning, supervisor.clone(), tasks.clone()).await?;
+    }
+    Ok(())
+}
+
+pub async fn serve_ingress(handler: serve::plain::Handler, address: SocketAddr, supervisor: &Supervisor, tasks: &Tasks) -> Result<()> {
+    if address.port() == 0 {
+        return Ok(());
+    }
+    let serving = tasks.clone();
+    let bind = move || {
+        let (handler, tasks) = (handler.clone(), serving.clone());
+        async move {
+            match serve::plain::bind(address).await {
+                Ok(listener) => tasks.spawn_critical("ingress-metrics", serve::plain::serve(listener, handler)),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => return Ok(Port::InUse),
+                Err(error) => bail!("--ingress-metrics-address {address}: {error}"),
+            }
+            Ok(Port::Bound)
+        }
+        .boxed()
+    };
+    let warning = format!("ingress metrics are not served: {address} is in use. Free it, or set --ingress-metrics-address");
+    listen(Box::new(bind), warning, supervisor.clone(), tasks.clone()).await
+}
+
+#[derive(PartialEq)]
+enum Port {
+    Bound,
+    InUse,
+}
+
+type Bind = Box<dyn Fn() -> Boxed<'static, Result<Port>> + Send + Sync>;
+
+/// While the port is in use, shows `warning` in `oxikube status` and retries in the background.
+async fn listen(bind: Bind, warning: String, supervisor: Supervisor, tasks: Tasks) -> Result<()> {
+    if bind().await? == Port::Bound {
+        supervisor.update(|report| _ = report.checks.remove(&warning));
+        return Ok(());
+    }
+    tracing::warn!("{warning}");
+    supervisor.publish(&warning, vec![Check::warning("metrics", &warning)]);
+    tasks.spawn("metrics port", async move {
+        while !matches!(bind().await, Ok(Port::Bound)) {
+            tokio::time::sleep(RETRY).await;
+        }
+        supervisor.update(|report| _ = report.checks.remove(&warning));
+    });
+    Ok(())
+}

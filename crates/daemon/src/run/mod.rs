@@ -1,0 +1,115 @@
+//! The daemon: starts the node's components under the supervisor, and stops or restarts the process.
+
+mod control_plane;
+mod exposure;
+mod ingress;
+mod kms;
+pub mod node;
+pub mod readiness;
+mod worker;
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use base::Tasks;
+use node_state::layout::{self, Layout};
+use node_state::{Installation, notes};
+use steps::{binary, components, fingerprints, process};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::datastore::{self, Datastore};
+use crate::ha::conversion;
+use crate::supervisor::{Exit, Supervisor};
+use crate::{report_socket, signals};
+
+/// Bounds the rate of a crash loop.
+const MINIMUM_LIFETIME: Duration = Duration::from_secs(2);
+
+/// Runs the node until it is told to stop. Pods and the container runtime outlive it.
+pub async fn daemon(mut node: Installation) -> Result<()> {
+    let (layout, supervisor, tasks) = (node.layout.clone(), Supervisor::default(), Tasks::new());
+    let started = base::clock::monotonic();
+    // First, so that a daemon that is still starting can be stopped.
+    kubeadm::daemon::write_pid(&layout.pid_file(), std::process::id())?;
+    layout::remove(&layout.failure_file())?;
+    notes::clear(&layout);
+    steps::managed_runtime::install_proxy(&node);
+    components::warnings(&node.config).iter().for_each(|warning| notes::tell(&layout, warning));
+    supervisor.update(|report| report.inputs = fingerprints::inputs(&node));
+    report_socket::serve(&layout, supervisor.report(), &tasks)?;
+    crate::notify::start(&layout, supervisor.report(), &tasks);
+    process::set_up(&layout, &tasks);
+    tasks.spawn("fault injection", inject_faults(signal(SignalKind::user_defined1())?, layout.clone(), supervisor.clone()));
+    let mut datastore = None;
+    let exit = tokio::select! {
+        biased;
+        signal = signals::end() => {
+            tracing::info!(signal, "stopping");
+            Exit::Signal
+        }
+        exit = supervisor.exit_requested() => exit,
+        Err(error) = start(&mut node, &supervisor, &mut datastore) => Exit::Fatal(format!("{error:#}")),
+    };
+    supervisor.waiting(node_state::report::Stage::ApiServer, "the daemon is stopping");
+    supervisor.stop(Some(datastore::COMPONENT)).await;
+    if let Some(datastore) = datastore {
+        if exit == Exit::ConvertDatastore
+            && let Err(error) = conversion::convert(&datastore.engine, &mut node).await
+        {
+            tracing::error!("cannot convert the datastore for high availability: {error:#}");
+        }
+        datastore.close().await;
+    }
+    supervisor.stop(None).await;
+    tasks.stop();
+    binary::keep_own_binary(&layout);
+    match exit {
+        Exit::Signal => {
+            kubeadm::daemon::remove_pid(&layout.pid_file());
+            return Ok(());
+        }
+        Exit::Fatal(cause) => bail!(cause),
+        Exit::ConvertDatastore => tracing::info!("restarting as an etcd member"),
+        Exit::Restart(reason) => {
+            tracing::warn!(reason, "restarting the daemon; pods keep running");
+            tokio::time::sleep_until(started + MINIMUM_LIFETIME).await;
+        }
+    }
+    restart(&node)
+}
+
+async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut Option<Datastore>) -> Result<()> {
+    let since = base::clock::now();
+    steps::permissions::enforce(&node.layout, node.has_managed_runtime())?;
+    crate::address_watch::follow(node, supervisor)?;
+    let client = match node.is_control_plane() {
+        true => control_plane::start(node, supervisor, datastore).await?,
+        false => worker::start(node, supervisor).await?,
+    };
+    crate::ca_follower::start(node, &client, supervisor).await?;
+    readiness::wait(node, &client, supervisor, since).await
+}
+
+/// Replaces the process, so that no service manager is needed. `--stored` keeps it from picking up a half-edited configuration file.
+fn restart(node: &Installation) -> Result<()> {
+    let binary = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut command = Command::new(binary);
+    command.arg0("oxikube").args(node.start_command()).args(node.layout.flags()).args(["--foreground", "--stored"]);
+    Err(command.exec()).context("restarting the daemon")
+}
+
+/// On SIGUSR1, panics the components that root has named in a file, one per line.
+async fn inject_faults(mut signal: Signal, layout: Layout, supervisor: Supervisor) {
+    while signal.recv().await.is_some() {
+        let inject = || {
+            let names = pki::files::read_required(&layout.fault_file())?;
+            layout::remove(&layout.fault_file())?;
+            names.lines().try_for_each(|name| supervisor.inject_panic(name))
+        };
+        if let Err(error) = inject() {
+            tracing::warn!("ignoring SIGUSR1: {error:#}");
+        }
+    }
+}

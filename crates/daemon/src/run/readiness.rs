@@ -1,0 +1,42 @@
+//! Decides when a starting node is ready, by probing it as a client would.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use client::Client;
+use node_state::report::{Readiness, Stage};
+use node_state::{Installation, layout};
+use steps::labels;
+use steps::probe::{self, stages};
+
+use crate::supervisor::Supervisor;
+
+/// `since`: when the daemon started. An older Ready condition is left from the previous run.
+pub async fn wait(node: &Installation, client: &Client, supervisor: &Supervisor, since: jiff::Timestamp) -> Result<()> {
+    let previous = node.last_good()?.map(|sources| sources.config()).transpose()?;
+    let check = async |stage| {
+        if let Some(problem) = supervisor.report().borrow().components.iter().find_map(|component| component.problem()) {
+            bail!(problem);
+        }
+        match stage {
+            Stage::ApiServer => {
+                probe::readyz(&probe::connect(&node.kubeconfig()).await?).await?;
+                labels::apply(client, node, previous.as_ref()).await?;
+                steps::secrets_encryption::announce(client, node).await
+            }
+            Stage::NodeReady => probe::node_ready(client, node.name(), since).await,
+            Stage::Dns => probe::dns(client, &node.config.service_dns_domain).await,
+        }
+    };
+    let started = base::clock::monotonic();
+    for stage in stages(node) {
+        while let Err(reason) = check(stage).await {
+            supervisor.waiting(stage, probe::explain(&reason));
+            tokio::time::sleep((started.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_secs(2))).await;
+        }
+    }
+    layout::write_json(&node.layout.good_settings_file(), &node.sources)?;
+    supervisor.update(|report| report.readiness = Readiness::Ready);
+    tracing::info!("the node is ready");
+    Ok(())
+}

@@ -1,5 +1,0 @@
-//! High availability: converting a standalone datastore, reconciling etcd's membership, and sharing cluster-wide settings.
-
-pub mod conversion;
-pub mod membership;
-pub mod shared;

@@ -1,0 +1,17 @@
+//! A node's configuration, identity, directories and health report. Starts nothing and does not use the network.
+
+#![forbid(unsafe_code)]
+
+pub mod config;
+pub mod identity;
+pub mod installation;
+pub mod layout;
+pub mod logs;
+pub mod networking;
+pub mod node_address;
+pub mod notes;
+pub mod report;
+pub mod servers;
+
+pub use installation::Installation;
+pub use layout::Layout;

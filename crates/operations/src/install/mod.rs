@@ -1,0 +1,164 @@
+//! Installs a cluster from a snapshot and its files. The new datastore is built completely before anything on the host is stopped or replaced.
+
+mod adapt;
+mod replace;
+
+use std::fs::File;
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use backup::{AtPath, Destination, Files};
+use etcd::snapshot::SnapshotFile;
+use node_state::config::{Changes, Sources};
+use node_state::{Installation, Layout, installation, layout};
+use steps::preflight::Mode;
+use steps::stop_pods::StopMode;
+use steps::unit::{self, STOP_TIMEOUT};
+use steps::{cluster_settings, ha_request, say};
+
+pub use self::adapt::relocate;
+use crate::plan::Refusal;
+use crate::plan::restore::{Host, Step, plan};
+use crate::{down, start};
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Where and how to install.
+pub struct Target {
+    pub layout: Layout,
+    /// Applied on top of the restored settings.
+    pub changes: Changes,
+    pub force: bool,
+    pub dry_run: bool,
+}
+
+/// What to install.
+pub struct Cluster {
+    pub snapshot: SnapshotFile,
+    pub files: Files,
+    /// The configuration directory that `files` and `sources` refer to.
+    pub config_dir: PathBuf,
+    pub sources: Sources,
+    pub node_name: String,
+    pub id: Option<String>,
+}
+
+/// A scratch directory on the data directory's file system, and the node's lock. Dropping it removes the directory.
+pub struct Staging {
+    pub layout: Layout,
+    pub existing: Option<Installation>,
+    pub directory: Destination,
+    created_data_dir: bool,
+    _lock: Option<File>,
+}
+
+impl Staging {
+    /// Refuses early what would be refused after a long download.
+    pub fn create(target: &Target) -> Result<Self> {
+        let given = &target.layout;
+        // Unreadable state counts as existing data, which --force replaces.
+        let layout = installation::recorded_layout(given).map_or_else(|_| given.clone(), |recorded| given.or(recorded));
+        let existing = Installation::load(&layout).ok().flatten();
+        if !layout.has_cluster() && kubeadm::daemon::running(&layout.pid_file(), "oxikube").is_some() {
+            return Err(Refusal::RunDirectoryInUse(layout.run).into());
+        }
+        plan(&Host { conflicts: replace::existing_state(&layout)?, ..Host::default() }, target.force)?;
+        let created_data_dir = !layout.data.exists();
+        std::fs::DirBuilder::new().recursive(true).mode(0o711).create(&layout.data).at(&layout.data)?;
+        let staging =
+            Self { _lock: layout.lock()?, directory: Destination::new(layout.restore_staging()), layout, existing, created_data_dir };
+        layout::remove_folder(&staging.directory.path)?;
+        steps::backups::create_private(&staging.directory.path)?;
+        Ok(staging)
+    }
+
+    fn datastore(&self) -> PathBuf {
+        self.directory.path.join("store")
+    }
+
+    /// Returns the started node, or `None` after a dry run.
+    pub async fn install(self, cluster: Cluster, target: &Target) -> Result<Option<Installation>> {
+        let (node, files) = adapt::to_host(&cluster, &self.layout, self.existing.as_ref(), &target.changes)?;
+        let host = self.observe(&node, &files)?;
+        let steps = plan(&host, target.force)?;
+        let request = format!("/configmaps/kube-system/{}", ha_request::REQUEST);
+        // These describe the previous control planes.
+        let keep = |key: &[u8]| {
+            !(key.starts_with(b"/registry/masterleases/") || key.ends_with(request.as_bytes()) || key == cluster_settings::KEY.as_bytes())
+        };
+        backup::datastore::restore(&cluster.snapshot, &self.datastore(), &keep, &mut steps::backups::terminal_progress())?;
+        drop(cluster);
+        if target.dry_run {
+            steps.iter().enumerate().for_each(|(index, step)| say!("{}. {step}", index + 1));
+            return Ok(None);
+        }
+        for step in steps {
+            match step {
+                Step::StopDaemon => _ = unit::stop(&self.layout, STOP_TIMEOUT).await?,
+                Step::StopNode => down::run(&self.layout, false, StopMode::DEFAULT).await?,
+                Step::Replace => replace::run(&self, &node, &files).context("the restore is incomplete; repeat it with --force")?,
+                Step::Start => break,
+            }
+        }
+        // The start takes the lock itself.
+        drop(self);
+        start_node(node.layout)
+            .await
+            .map(Some)
+            .context("the data is restored, but the node did not start. Fix the cause and run `oxikube up`")
+    }
+
+    fn observe(&self, node: &Installation, files: &Files) -> Result<Host> {
+        let conflicts = replace::conflicts(self, files)?;
+        let replaces_volumes = conflicts.iter().any(|path| path.starts_with(self.layout.volumes()));
+        let is_other = |existing: &Installation| {
+            let (old, new) = (&existing.config, &node.config);
+            let is_other_cluster = node.identity.cluster_id.is_some() && existing.identity.cluster_id != node.identity.cluster_id;
+            let is_other_runtime = old.network != new.network || old.container_runtime_endpoint != new.container_runtime_endpoint;
+            is_other_cluster || is_other_runtime || existing.name() != node.name()
+        };
+        Ok(Host {
+            live_peers: self.existing.as_ref().map(live_peers).unwrap_or_default(),
+            is_running: kubeadm::daemon::running(&self.layout.pid_file(), "oxikube").is_some(),
+            has_stale_pods: self.existing.as_ref().is_some_and(|existing| replaces_volumes || is_other(existing)),
+            conflicts,
+        })
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if let Err(error) = layout::remove_folder(&self.directory.path) {
+            say!("Warning: {error:#}");
+        }
+        if self.created_data_dir {
+            // Fails, as it should, once something is installed.
+            let _ = std::fs::remove_dir(&self.layout.data);
+        }
+    }
+}
+
+async fn start_node(layout: Layout) -> Result<Installation> {
+    let request = start::Request {
+        layout,
+        is_join: false,
+        config_file: None,
+        ignore_file: false,
+        changes: Changes::default(),
+        mode: Mode::Background,
+    };
+    start::run(&request).await?;
+    Installation::require(&request.layout)
+}
+
+/// The other control planes, as last seen, whose etcd still accepts connections.
+pub fn live_peers(node: &Installation) -> Vec<String> {
+    let servers = std::fs::read_to_string(node.layout.servers_file()).unwrap_or_default();
+    let addresses = servers.lines().filter_map(|server| Some(server.parse::<SocketAddr>().ok()?.ip()));
+    let peers = addresses.filter(|ip| node.is_etcd_member() && node.address().ok() != Some(*ip));
+    let live = peers.filter(|ip| TcpStream::connect_timeout(&(*ip, node.config.etcd_peer_port).into(), PEER_TIMEOUT).is_ok());
+    live.map(|ip| ip.to_string()).collect()
+}

@@ -1,0 +1,19 @@
+//! The commands that inspect or change a node. Each observes the host once, plans, and applies steps.
+
+#![forbid(unsafe_code)]
+
+pub mod down;
+pub mod install;
+pub mod kubeadm_host;
+pub mod leave;
+pub mod migrate;
+mod observe;
+pub mod plan;
+pub mod restore;
+pub mod rollback;
+pub mod rotate_ca;
+pub mod secrets_encrypt;
+pub mod start;
+pub mod status;
+pub mod support_bundle;
+pub mod token;

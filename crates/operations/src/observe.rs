@@ -1,0 +1,81 @@
+//! Reads the facts about the host that `plan` decides on. Changes nothing.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use node_state::layout::Layout;
+use node_state::report::Report;
+use node_state::{Installation, identity};
+use steps::fingerprints::inputs;
+use steps::{binary, credentials};
+
+use crate::plan::{Contents, Host, Process};
+
+/// `desired`: the existing node with its new configuration.
+pub async fn host(layout: &Layout, desired: Option<&Installation>) -> Result<Host> {
+    let pki = |name: &str| layout.pki().join(name).exists();
+    let has_moved = |node: &Installation| node.is_etcd_member() && credentials::has_moved(node, "etcd/peer").unwrap_or(false);
+    Ok(Host {
+        layout: layout.clone(),
+        hostname: identity::hostname(),
+        standalone: contents(&layout.store(), &["checkpoint", "wal"])?,
+        member: contents(&layout.etcd(), &["member"])?,
+        has_ca: pki("ca.crt"),
+        // Only a started control plane has these; a CA that the operator provides does not.
+        pki_in_use: layout.cluster_id_file().exists() || (pki("kubelet.crt") && pki("ca.key") && !layout.has_cluster()),
+        has_credentials: layout.kubelet_conf().exists(),
+        has_bootstrap_token: layout.bootstrap_conf().exists(),
+        credentials_expired: credentials::kubelet_certificate_expired(layout, base::clock::now()),
+        peer_address_changed: desired.is_some_and(has_moved),
+        restore_interrupted: layout.restore_marker().exists(),
+        binary_changed: steps::backups::automatic::binary_changed(layout),
+        serves_snapshots: steps::backups::automatic::is_online(layout),
+        process: process(layout, desired).await,
+    })
+}
+
+/// `marks`: entries of which a datastore has at least one. The datastore checks its own integrity when it opens.
+fn contents(directory: &Path, marks: &[&str]) -> Result<Contents> {
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Contents::Empty),
+        entries => entries.and_then(Iterator::collect::<Result<Vec<_>, _>>).with_context(|| format!("reading {}", directory.display()))?,
+    };
+    let names: Vec<String> = entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let is_filled = |name: &str| std::fs::read_dir(directory.join(name)).map_or(true, |mut entries| entries.next().is_some());
+    if names.iter().any(|name| marks.contains(&name.as_str()) && is_filled(name)) {
+        return Ok(Contents::Datastore);
+    }
+    let is_harmless = |name: &str| matches!(name, "lost+found" | "lock") || name.ends_with(".tmp") || marks.contains(&name);
+    Ok(names.into_iter().find(|name| !is_harmless(name)).map_or(Contents::Empty, Contents::Unrecognized))
+}
+
+async fn process(layout: &Layout, desired: Option<&Installation>) -> Option<Process> {
+    let pid = kubeadm::daemon::running(&layout.pid_file(), "oxikube").filter(|pid| *pid != rustix::process::getpid())?;
+    let mut outdated = Vec::new();
+    if let (Some(node), Ok(report)) = (desired, Report::fetch(layout).await) {
+        outdated = report.outdated(&inputs(node));
+        // The cause may have been outside the files, such as a missing CA certificate.
+        if outdated.is_empty() && steps::managed_runtime::confirm(node).is_err() {
+            outdated.push("containerd configuration".into());
+        }
+    }
+    // A process that was killed a moment ago is gone by now.
+    kubeadm::daemon::running(&layout.pid_file(), "oxikube").map(|_| Process { other_binary: binary::runs_other_binary(pid), outdated })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_datastore_is_recognized() {
+        let of = |files: &[&str]| {
+            let directory = tempfile::tempdir().unwrap();
+            files.iter().for_each(|name| node_state::layout::write(&directory.path().join("store").join(name), b"x").unwrap());
+            contents(&directory.path().join("store"), &["checkpoint", "wal"]).unwrap()
+        };
+        assert_eq!([of(&[]), of(&["lost+found/a", "lock"])], [Contents::Empty, Contents::Empty]);
+        assert_eq!(of(&["wal/1.wal"]), Contents::Datastore);
+        assert_eq!(of(&["member/checkpoint"]), Contents::Unrecognized("member".into()));
+    }
+}

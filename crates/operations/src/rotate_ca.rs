@@ -1,0 +1,175 @@
+//! `oxikube certificate rotate-ca`: begins a rotation or resumes the stored one, and advances it as the nodes follow.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use api::core::v1::{Node, Secret};
+use client::{Api, Client};
+use kube::api::{DeleteParams, ListParams, PostParams};
+use node_state::{Installation, Layout};
+use steps::ca_rotation::authorities::Successors;
+use steps::ca_rotation::plan::{self, Next, Participant};
+use steps::ca_rotation::{CLUSTER_CA, NAME, NAMESPACE, Phase, Rotation, Turn, config_maps, fingerprint};
+use steps::{preflight, probe, say};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// A node reports its CA a moment after `up` or `join` has returned.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
+
+pub struct Options {
+    /// Stop before the old CAs are removed.
+    pub keep_old: bool,
+    /// Workers that are not waited for.
+    pub skipped: Vec<String>,
+    /// How long to wait without progress.
+    pub timeout: Duration,
+}
+
+enum Progress {
+    Advanced,
+    Waiting(String),
+    Paused,
+    Complete,
+}
+
+pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
+    preflight::as_root("certificate rotate-ca")?;
+    let node = Installation::require(layout)?;
+    ensure!(node.is_control_plane(), "this node is a worker. Run `oxikube certificate rotate-ca` on a control plane");
+    begin(&node.layout, options).await?;
+    let (mut shown, mut since) = (String::new(), base::clock::monotonic());
+    loop {
+        let mut cause = String::new();
+        match tokio::time::timeout(REQUEST_TIMEOUT, step(&node.layout, options)).await.map_err(anyhow::Error::from).flatten() {
+            Ok(Progress::Advanced) => continue,
+            Ok(Progress::Waiting(text)) if text == shown => {}
+            Ok(Progress::Waiting(text)) => {
+                say!("{text}");
+                (shown, since) = (text, base::clock::monotonic());
+            }
+            Ok(Progress::Paused) => {
+                say!("The new CAs are in use, and the old ones are still trusted. To remove them: oxikube certificate rotate-ca");
+                break;
+            }
+            Ok(Progress::Complete) => {
+                say!("The CAs are rotated. Client certificates and join commands from before no longer work. Take a new backup.");
+                break;
+            }
+            // Expected while this control plane restarts.
+            Err(error) => cause = format!(" ({})", probe::explain(&error)),
+        }
+        ensure!(
+            since.elapsed() < options.timeout,
+            "timed out: {shown}{cause}. Check `oxikube status` and the log there, then run this command again to resume"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    say!("Replace every copy of {}, such as ~/.kube/config.", node.layout.admin_conf().display());
+    Ok(())
+}
+
+async fn participants(client: &Client, options: &Options) -> Result<Vec<Participant>> {
+    let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await.context("listing nodes")?;
+    let mut nodes: Vec<Participant> = nodes.iter().map(Participant::of).collect();
+    for name in &options.skipped {
+        ensure!(nodes.iter().any(|node| node.name == *name && !node.is_control_plane), "--skip-node {name}: there is no such worker");
+    }
+    nodes.retain(|node| !options.skipped.contains(&node.name));
+    Ok(nodes)
+}
+
+/// An interrupted run may have left this control plane restarting.
+async fn connect(layout: &Layout) -> Result<Client> {
+    let started = base::clock::monotonic();
+    loop {
+        let client = probe::connect(&layout.admin_conf()).await?;
+        match probe::readyz(&client).await {
+            Ok(_) => return Ok(client),
+            Err(error) if started.elapsed() > 2 * REQUEST_TIMEOUT => {
+                return Err(error.context("the API server is not ready; see `oxikube status`"));
+            }
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+async fn begin(layout: &Layout, options: &Options) -> Result<()> {
+    let client = connect(layout).await?;
+    let (maps, mut nodes) = (config_maps(&client), participants(&client, options).await?);
+    let stored = maps.get_opt(NAME).await?;
+    if stored.as_ref().map(Rotation::decode).transpose()?.is_some_and(|rotation| rotation.phase != Phase::Complete) {
+        say!("Resuming the CA rotation.");
+        return Ok(());
+    }
+    let successors = Successors::generate(layout, base::clock::now())?;
+    if nodes.iter().any(|node| node.bundle.is_none()) {
+        tokio::time::sleep(REPORT_DELAY).await;
+        nodes = participants(&client, options).await?;
+    }
+    let current = fingerprint(&pki::files::read_required(&layout.pki().join("ca.crt"))?)?;
+    let obstacles: Vec<String> = nodes.iter().filter_map(|node| node.obstacle(&current)).collect();
+    ensure!(
+        obstacles.is_empty(),
+        "cannot rotate the CAs: {}. Start or upgrade these nodes, delete them, or leave a worker out with --skip-node",
+        obstacles.join("; ")
+    );
+    // With the uploaded old keys, a control plane could join halfway through.
+    delete_secret(&client, "kubeadm-certs").await?;
+    let rotation =
+        Rotation { phase: Phase::Trust, turn: Turn::Nobody, authorities: publish(&client, layout, successors).await?.authorities };
+    match stored {
+        Some(map) => maps.replace(NAME, &PostParams::default(), &rotation.encode(map)?).await?,
+        None => maps.create(&PostParams::default(), &rotation.encode(Default::default())?).await?,
+    };
+    say!("Rotating the CAs. The oxikube daemon restarts on each node in each of three phases; pods keep running.");
+    Ok(())
+}
+
+/// Returns the successors that are stored: those of a concurrent or interrupted run take precedence.
+async fn publish(client: &Client, layout: &Layout, fresh: Successors) -> Result<Successors> {
+    let secrets = Api::<Secret>::namespaced(client.clone(), NAMESPACE);
+    let Some(secret) = secrets.get_opt(NAME).await? else {
+        secrets.create(&PostParams::default(), &fresh.encrypt(layout)?).await.context("storing the new keys")?;
+        return Ok(fresh);
+    };
+    let old = |successors: &Successors| successors.authorities.get(CLUSTER_CA).map(|ca| ca.old.clone());
+    let stored = Successors::decrypt(&secret, layout).ok().filter(|stored| old(stored) == old(&fresh));
+    stored.with_context(|| format!("Secret {NAMESPACE}/{NAME} belongs to another CA. Delete it and try again"))
+}
+
+async fn delete_secret(client: &Client, name: &str) -> Result<()> {
+    match Api::<Secret>::namespaced(client.clone(), NAMESPACE).delete(name, &DeleteParams::default()).await {
+        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+        deleted => deleted.with_context(|| format!("deleting Secret {name}")),
+    }
+}
+
+/// Connects anew each time, because `admin.conf` changes with every phase.
+async fn step(layout: &Layout, options: &Options) -> Result<Progress> {
+    let client = probe::connect(&layout.admin_conf()).await?;
+    let map = config_maps(&client).get(NAME).await?;
+    let rotation = Rotation::decode(&map)?;
+    let title = match rotation.phase {
+        Phase::Trust => "[1/3] Trusting the new CAs",
+        Phase::Reissue => "[2/3] Reissuing certificates",
+        Phase::Retire => "[3/3] Removing the old CAs",
+        Phase::Complete => return Ok(Progress::Complete),
+    };
+    let wanted = fingerprint(&rotation.cluster_ca()?.bundle(rotation.phase))?;
+    match plan::next(rotation.phase, &rotation.turn, &wanted, &participants(&client, options).await?) {
+        Next::WaitFor(mut names) => {
+            let more = names.split_off(names.len().min(5)).len();
+            names.extend((more > 0).then(|| format!("and {more} more")));
+            Ok(Progress::Waiting(format!("{title}: waiting for {}", names.join(", "))))
+        }
+        Next::Advance(Phase::Retire, Turn::Nobody) if options.keep_old => Ok(Progress::Paused),
+        Next::Advance(phase, turn) => {
+            if phase == Phase::Retire {
+                delete_secret(&client, NAME).await?;
+            }
+            config_maps(&client).replace(NAME, &PostParams::default(), &Rotation { phase, turn, ..rotation }.encode(map)?).await?;
+            Ok(Progress::Advanced)
+        }
+    }
+}

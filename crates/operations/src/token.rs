@@ -1,0 +1,49 @@
+//! Creates bootstrap tokens and the join commands that use them.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use kubeadm::joining::cluster_info;
+use kubeadm::token::{Token, hash_of_authority, register};
+use kubeadm::{BootstrapToken, Span};
+use node_state::Installation;
+use steps::objects::apply;
+use steps::{credentials, ha_request, probe};
+
+/// kubeadm's default.
+pub const LIFETIME: Duration = Duration::from_secs(24 * 3600);
+
+/// Uploads the encrypted CAs, and returns the flags that turn a join command into one for a control plane.
+pub async fn control_plane_flags(node: &Installation) -> Result<String> {
+    ensure!(node.layout.pki().join("ca.key").exists(), "the CA's private key is not on this node");
+    ha_request::check(node)?;
+    credentials::ensure_shared(node)?;
+    let client = probe::connect(&node.layout.admin_conf()).await?;
+    ensure!(
+        !steps::ca_rotation::is_in_progress(&client).await?,
+        "a CA rotation is in progress. Finish it first: oxikube certificate rotate-ca"
+    );
+    let key = kubeadm::share(&client, &node.layout.pki()).await?;
+    // Releases that would join without the cluster's encryption settings reject this flag.
+    let id = node.identity.cluster_id.as_ref().map(|id| format!("--cluster-id {id} ")).unwrap_or_default();
+    Ok(format!("{id}--control-plane --certificate-key {key}"))
+}
+
+pub async fn join_command(node: &Installation, lifetime: Duration) -> Result<String> {
+    ensure!(node.is_control_plane(), "this node is a worker. Run `oxikube token` on a control plane");
+    let client = probe::connect(&node.layout.admin_conf()).await?;
+    let token = Token::random();
+    let description = "Created by oxikube for joining nodes.".into();
+    let mut wanted = BootstrapToken { token: token.to_string(), description, ttl: Some(Span(lifetime)), ..BootstrapToken::default() };
+    wanted.fill();
+    register(&client, &wanted).await?;
+    let ca = pki::files::read_required(&node.layout.pki().join("ca.crt"))?;
+    // Just after a start at a new address, cluster-info may still name the old one.
+    apply(&client, cluster_info(&node.endpoint()?, &ca)?).await?;
+    let server = node.own_url()?;
+    Ok(format!(
+        "oxikube join {} --token {token} --discovery-token-ca-cert-hash {}",
+        server.trim_start_matches("https://"),
+        hash_of_authority(&ca)?
+    ))
+}

@@ -1,0 +1,126 @@
+//! Shares cluster-wide settings, and the files that they name, between control planes.
+//!
+//! They are one datastore key, so that a control plane can adopt them before its API server starts. The value holds encryption keys, so it is
+//! itself encrypted, with a key derived from the service-account signing key: every control plane has that, and no snapshot does.
+
+mod entries;
+
+use anyhow::{Context, Result, bail, ensure};
+use node_state::config::{Changes, arg_name};
+use node_state::layout::{self, Layout};
+use node_state::{Installation, notes};
+use sha2::{Digest, Sha256};
+use store::{Compare, KeyRange, Kv, Op, PutRequest, RangeRequest, Revision, Txn};
+
+use self::entries::{Entries, Merge};
+use crate::components;
+
+pub const KEY: &str = "/oxikube/cluster-settings";
+const ENCRYPTION: &str = "kube-apiserver-arg=encryption-provider-config";
+#[derive(Default)]
+pub struct Published {
+    /// `None`: nothing was published, or with another signing key.
+    entries: Option<Entries>,
+    revision: Revision,
+}
+
+fn sealing_key(layout: &Layout) -> Result<String> {
+    let secret = pki::files::read_required(&layout.pki().join("sa.key"))?;
+    Ok(hex::encode(Sha256::new().chain_update(KEY).chain_update(secret.trim()).finalize()))
+}
+
+impl Published {
+    pub async fn read(kv: &dyn Kv, layout: &Layout) -> Result<Self> {
+        let Some(stored) = kv.range(RangeRequest::new(KeyRange::one(KEY))).await?.kvs.pop() else { return Ok(Self::default()) };
+        let json = kubeadm::decrypt(&kubeadm::cipher(&sealing_key(layout)?)?, &stored.value);
+        let json = json.inspect_err(|_| tracing::warn!("the cluster-wide settings were published with another sa.key; ignoring them")).ok();
+        Ok(Self { entries: json.map(|json| serde_json::from_slice(&json)).transpose()?, revision: stored.mod_revision })
+    }
+
+    pub fn exists(&self) -> bool {
+        self.entries.is_some()
+    }
+
+    fn merge(&self, local: &Entries, layout: &Layout) -> Result<Merge> {
+        // Without a record, nothing has been removed from it.
+        let base = layout::read_json(&layout.shared_settings_file())?.filter(|_| self.exists());
+        Ok(entries::merge(local, self.entries.as_ref().unwrap_or(&Entries::new()), base.as_ref()))
+    }
+
+    fn get(&self, name: &str) -> Option<&entries::Entry> {
+        self.entries.as_ref()?.get(name)
+    }
+
+    /// Gives a joining control plane the cluster's settings, and refuses its own where they differ.
+    pub fn inherit(&self, node: &mut Installation) -> Result<()> {
+        layout::remove(&node.layout.shared_settings_file())?;
+        let merge = self.merge(&entries::of(node)?, &node.layout)?;
+        let mut mismatches = merge.conflicts;
+        mismatches.extend(
+            merge.publish.into_iter().filter(|name| name == ENCRYPTION || (name == "secrets-encryption" && node.config.secrets_encryption)),
+        );
+        ensure!(
+            mismatches.is_empty(),
+            "these settings differ from the cluster's: {}. Leave them out: a control plane receives cluster-wide settings when it joins",
+            mismatches.join(", ")
+        );
+        for entry in merge.adopt.iter().filter_map(|name| self.get(name)) {
+            let Some(path) = entry.path(&node.layout) else { continue };
+            if pki::files::read(&path)?.is_some_and(|present| Some(present) != entry.file) {
+                bail!("{} differs from the cluster's file. Move it away: a control plane receives it when it joins", path.display());
+            }
+        }
+        self.adopt(node, &merge.adopt)
+    }
+
+    /// At startup: takes over what other control planes have changed.
+    pub fn catch_up(&self, node: &mut Installation) -> Result<()> {
+        let names = self.merge(&entries::of(node)?, &node.layout)?.adopt;
+        if !names.is_empty() {
+            self.adopt(node, &names).with_context(|| format!("adopting the cluster-wide settings {}", names.join(", ")))?;
+            node.save()?;
+            notes::tell(&node.layout, &format!("Adopted cluster-wide settings from another control plane: {}.", names.join(", ")));
+        }
+        Ok(())
+    }
+
+    fn adopt(&self, node: &mut Installation, names: &[String]) -> Result<()> {
+        let (mut sources, present) = (node.sources.clone(), node.sources.values()?.entries());
+        for name in names {
+            let value = self.get(name).map(|entry| entry.value(&node.layout));
+            if value.as_ref() != present.get(name) {
+                sources.change(&Changes { unset: vec![name.clone()], ..Changes::default() })?;
+                value.into_iter().for_each(|value| sources.inherited.set(arg_name(name), value));
+            }
+            let Some((path, contents)) = self.get(name).and_then(|entry| entry.path(&node.layout).zip(entry.file.as_ref())) else {
+                continue;
+            };
+            // The previous file may hold the only copy of a key.
+            if let Some(previous) = pki::files::read(&path)?.filter(|previous| previous != contents) {
+                layout::write_private(&path.with_added_extension(format!("{}.bak", base::clock::now().as_second())), previous.as_bytes())?;
+            }
+            layout::write_private(&path, contents.as_bytes())?;
+        }
+        *node = node.with_sources(sources)?;
+        components::load_apiserver_files(node)
+    }
+}
+
+/// Publishes this node's changes.
+pub async fn publish(kv: &dyn Kv, node: &Installation) -> Result<Merge> {
+    let (published, local) = (Published::read(kv, &node.layout).await?, entries::of(node)?);
+    let merge = published.merge(&local, &node.layout)?;
+    if !merge.publish.is_empty() || !published.exists() {
+        // A file may have been edited since the start, and a broken one must not spread.
+        components::load_apiserver_files(node)?;
+        components::scheduler(&node.config)?;
+        let mut entries = published.entries.unwrap_or_default();
+        entries.retain(|name, _| !merge.publish.contains(name));
+        entries.extend(local.into_iter().filter(|(name, _)| merge.publish.contains(name)));
+        let sealed = kubeadm::encrypt(&kubeadm::cipher(&sealing_key(&node.layout)?)?, &serde_json::to_vec(&entries)?)?;
+        let (compare, success) = (vec![Compare::mod_revision(KEY, published.revision)], vec![Op::Put(PutRequest::new(KEY, sealed))]);
+        ensure!(kv.txn(Txn { compare, success, ..Txn::default() }).await?.succeeded, "another control plane changed them at the same time");
+    }
+    layout::write_json(&node.layout.shared_settings_file(), &merge.base)?;
+    Ok(merge)
+}
