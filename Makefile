@@ -34,6 +34,7 @@ help:
 	@echo "make e2e           run only the end-to-end tests (E2E_FLAGS=FILTER selects some)"
 	@echo "make runtimes      run the runtime tests on newer containerd releases from Debian"
 	@echo "make upgrade-test  test upgrade and rollback under load and failures (OLDER=COMMIT)"
+	@echo "make careless      play a careless operator on several test hosts (SEEDS=10, FIRST=1; SEED=N traces one seed)"
 	@echo "make mixed-test    test clusters that mix oxikube with upstream's binaries (UPSTREAM=DIR)"
 	@echo "make compare       compare our API server's responses with upstream's, field by field (as root)"
 	@echo "make vm-test       test install, reboot, power loss, upgrade and restore in a Debian 13 VM (STAGE=NAME)"
@@ -116,6 +117,13 @@ upgrade-test: build
 	cd target/older-build && rm -f busybox-static_*.deb && apt-get download -qq busybox-static && dpkg-deb --extract busybox-static_*.deb static
 	cp target/older-build/static/bin/busybox $(dir $(subst target/,target/older-build/,$(BINARY)))
 	scripts/with-kubectl cargo run --quiet --package testkit --bin e2e -- --binary $(BINARY) --older $(subst target/,target/older-build/,$(BINARY))
+
+# See docs/contributing/careless-operator.md. PREVIOUS: the commit of a release to upgrade from and roll back to.
+.PHONY: careless
+careless: build $(PREVIOUS:%=target/release-%/$(BINARY))
+	@scripts/deps build run test
+	cargo run --quiet --package testkit --bin careless -- --binary $(BINARY) $(PREVIOUS:%=--older target/release-%/$(BINARY)) \
+	  $(SEEDS:%=--seeds %) $(FIRST:%=--first %) $(SEED:%=--seed %) $(CARELESS_FLAGS)
 
 # UPSTREAM: a folder with upstream's programs of a version that may differ from ours by what its skew policy allows.
 mixed-test: build
