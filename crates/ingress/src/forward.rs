@@ -94,7 +94,7 @@ fn route<'a>(
     let namespace = subrequest.and_then(|own| own.namespace);
     let route = view.routes.find(&host, &question).filter(|route| namespace.is_none_or(|wanted| route.source.namespace == wanted));
     let route = route.ok_or((StatusCode::NOT_FOUND, "no rule matches this request"))?;
-    let forwarded = route.global().and_then(|global| global.forwarded(downstream.peer, &head.headers));
+    let forwarded = route.global().and_then(|global| global.real_ip.as_ref()?.client(downstream.peer, &head.headers));
     let (client, is_tls) = subrequest.map(|own| (own.client, Some(own.is_tls))).or(forwarded).unwrap_or((downstream.peer, None));
     let (is_tls, is_subrequest) = (is_tls.unwrap_or(downstream.is_tls), subrequest.is_some());
     delivery.record.route = route.metrics.clone().filter(|_| !is_subrequest);

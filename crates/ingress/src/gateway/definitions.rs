@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::{Api, Client};
 use codec::Codec;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::api::{ListParams, PostParams};
+use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::core::DynamicObject;
 use serde_json::{Map, Value, json};
 
@@ -28,13 +28,25 @@ fn is_ours(definition: &CustomResourceDefinition) -> bool {
     definition.metadata.annotations.as_ref().and_then(|all| all.get(APPROVAL.0)).is_some_and(|text| text == APPROVAL.1)
 }
 
+/// Up to 0.3.0, the Gateway CRD lacked `spec.tls`.
+fn prunes_tls(gateways: &CustomResourceDefinition) -> bool {
+    let mut schemas = gateways.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+    schemas.any(|schema| schema.properties.as_ref().and_then(|fields| fields.get("spec")?.properties.as_ref()?.get("tls")).is_none())
+}
+
 /// Creates what is missing, unless somebody else's bundle is there already.
 pub async fn ensure(client: &Client) -> kube::Result<()> {
     let api = Api::<CustomResourceDefinition>::all(client.clone());
-    if api.get_opt(&format!("gateways.{GROUP}")).await?.is_some_and(|definition| !is_ours(&definition)) {
+    let name = format!("gateways.{GROUP}");
+    let gateways = api.get_opt(&name).await?;
+    if gateways.as_ref().is_some_and(|definition| !is_ours(definition)) {
         return Ok(());
     }
     for value in definitions() {
+        if let Some(old) = gateways.as_ref().filter(|old| value["metadata"]["name"] == name && prunes_tls(old)) {
+            let patch = json!({"metadata": {"resourceVersion": old.metadata.resource_version}, "spec": value["spec"]});
+            api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+        }
         let definition = CustomResourceDefinition::decode_value(&value).map_err(kube::Error::SerdeError)?;
         match api.create(&PostParams::default(), &definition).await {
             Err(kube::Error::Api(status)) if status.code == 409 => {}

@@ -189,6 +189,8 @@ kinds:
       gatewayClassName!: Name
       addresses: [{type: String = IPAddress, value: Address}, {max: 16}]
       infrastructure: {labels: Map, annotations: Map, parametersRef: Parameters}
+      # Pruning this would serve a listener without the client certificates that it asks for.
+      tls: {$leaf: {type: object, x-kubernetes-preserve-unknown-fields: true}}
       listeners!:
         - name!: Section
           hostname: Hostname

@@ -61,7 +61,7 @@ pub struct GatewaySpec {
     pub listeners: Vec<ListenerSpec>,
     pub addresses: Vec<Address>,
     pub infrastructure: Infrastructure,
-    /// Only in upstream's CRDs; read to reject client certificate validation.
+    /// Read to reject client certificate validation.
     pub tls: Value,
 }
 

@@ -10,6 +10,7 @@ use super::basic_auth::BasicAuth;
 use super::external_auth::ExternalAuth;
 use super::guards::Scope;
 use super::reader::{Reader, cidr, cidrs, contains, list};
+use super::real_ip::UNKNOWN;
 use crate::exchange::Exchange;
 use crate::response::{Reply, plain};
 
@@ -37,6 +38,12 @@ impl Access {
         if denied.is_none() {
             reader.close(DENYLIST, Scope::Paths, "it is not a list of CIDRs");
         }
+        if let Some(key) = reader.global.and_then(|global| global.unusable_real_ip)
+            && (allowed.is_some() || reader.text(DENYLIST).is_some())
+        {
+            let name = if allowed.is_some() { "allowlist-source-range" } else { DENYLIST };
+            reader.close(name, Scope::Paths, format_args!("the global setting {key} leaves the client's address unknown"));
+        }
         Self {
             allowed: allowed.map(|text| list(text).filter_map(cidr).collect()),
             denied: denied.unwrap_or_default(),
@@ -55,6 +62,9 @@ impl Access {
     }
 
     pub fn allows_address(&self, client: IpAddr) -> bool {
+        if client == UNKNOWN {
+            return self.allowed.is_none() && self.denied.is_empty();
+        }
         !contains(&self.denied, client) && self.allowed.as_ref().is_none_or(|allowed| contains(allowed, client))
     }
 

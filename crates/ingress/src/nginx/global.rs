@@ -1,13 +1,12 @@
 //! ingress-nginx's ConfigMap: settings and annotation defaults for the Ingresses of its classes. Pure.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
-use http::{HeaderMap, HeaderValue, StatusCode};
-use ipnet::IpNet;
+use http::{HeaderValue, StatusCode};
 
 use super::guards;
-use super::reader::{PREFIX, boolean, cidrs, contains, list};
+use super::reader::{PREFIX, boolean};
+use super::real_ip::{RealIp, Unusable};
 use crate::references::{Data, Kind, Reference};
 
 /// In kube-system, because a tenant might own a namespace called ingress-nginx.
@@ -24,8 +23,9 @@ const AUTH: &str = "auth-url auth-method auth-signin auth-signin-redirect-param 
 #[derive(Debug, Default, PartialEq)]
 pub struct Global {
     values: BTreeMap<String, String>,
-    /// Load balancers whose `X-Forwarded-For` and `X-Forwarded-Proto` are trusted.
-    proxies: Vec<IpNet>,
+    pub real_ip: Option<RealIp>,
+    /// The setting that keeps source ranges from being enforced.
+    pub unusable_real_ip: Option<&'static str>,
     pub hsts: Option<HeaderValue>,
     pub rate_status: Option<StatusCode>,
     pub connections_status: Option<StatusCode>,
@@ -45,9 +45,12 @@ impl Global {
         global.connections_status = global.take("limit-conn-status-code", status);
         let secret = |text: &str| text.split_once('/').map(|(namespace, name)| Reference::new(Kind::Secret, namespace, name));
         global.default_certificate = global.take("default-ssl-certificate", secret);
-        if global.take("use-forwarded-headers", boolean) == Some(true) {
-            global.values.entry("proxy-real-ip-cidr".into()).or_insert_with(|| "0.0.0.0/0".into());
-            global.proxies = global.take("proxy-real-ip-cidr", cidrs).unwrap_or_default();
+        match RealIp::parse(|key| global.values.remove(key)) {
+            Ok(real_ip) => global.real_ip = real_ip,
+            Err(Unusable(key)) => {
+                global.unusable_real_ip = Some(key);
+                global.warnings.push(format!("{key} is invalid or unsupported, so requests to Ingresses with source ranges get 403"));
+            }
         }
         for (key, value) in &global.values {
             if has(DEFAULTS, key) || key.strip_prefix("global-").is_some_and(|name| has(AUTH, name)) {
@@ -84,19 +87,6 @@ impl Global {
 
     pub(super) fn auth(&self, annotation: &str) -> Option<&str> {
         self.values.get(&format!("global-{annotation}")).map(String::as_str)
-    }
-
-    /// The client's address, and whether it used TLS, according to a trusted load balancer.
-    pub fn forwarded(&self, peer: IpAddr, headers: &HeaderMap) -> Option<(IpAddr, Option<bool>)> {
-        if !contains(&self.proxies, peer) {
-            return None;
-        }
-        let mut hops: Vec<&str> = headers.get_all("x-forwarded-for").iter().flat_map(|value| list(value.to_str().unwrap_or("?"))).collect();
-        let mut client = peer;
-        while let Some(Ok(hop)) = hops.pop().filter(|_| contains(&self.proxies, client)).map(str::parse::<IpAddr>) {
-            client = hop.to_canonical();
-        }
-        Some((client, headers.get("x-forwarded-proto").map(|scheme| scheme == "https")))
     }
 }
 

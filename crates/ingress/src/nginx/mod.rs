@@ -14,6 +14,7 @@ mod pattern;
 mod pipeline;
 mod proxy;
 mod reader;
+mod real_ip;
 mod redirects;
 mod response;
 mod template;

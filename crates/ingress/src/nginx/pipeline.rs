@@ -32,7 +32,10 @@ impl Location {
         Self { policy: policy.clone(), canary: None, client_auth, is_closed: policy.closed.is_some() }
     }
 
-    pub fn allows_passthrough(&self, client: IpAddr) -> bool {
+    pub fn allows_passthrough(&self, peer: IpAddr) -> bool {
+        // No header names the client of a TLS stream that a load balancer relays.
+        let real_ip = self.policy.global.as_ref().and_then(|global| global.real_ip.as_ref());
+        let client = if real_ip.is_some_and(|real_ip| real_ip.is_balancer(peer)) { super::real_ip::UNKNOWN } else { peer };
         !self.is_closed && self.client_auth.is_empty() && self.policy.access.allows_address(client)
     }
 

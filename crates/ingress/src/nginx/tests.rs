@@ -62,3 +62,36 @@ fn costly_matches_are_undecided() {
     let pattern: Pattern = r"^(a(?!x)|b|ab)*\1c".parse().unwrap();
     assert_eq!(pattern.matches(&("ab".repeat(40) + "ac")), Err(pattern::TooCostly));
 }
+
+/// An Ingress that allows 10.0.0.0/8, which includes its load balancer 10.0.0.1.
+fn behind_balancer(settings: &str) -> Policy {
+    let settings = format!("proxy-real-ip-cidr=10.0.0.1 {settings}");
+    let data = settings.split(' ').filter_map(|pair| pair.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect();
+    Policy::new(policy(&[("whitelist-source-range", "10.0.0.0/8,fd00::/8")]).ingress, Some(Arc::new(Global::new(&data))), None)
+}
+
+#[test]
+fn source_ranges_judge_the_client_and_never_its_load_balancer() {
+    for (settings, header) in [
+        ("enable-real-ip=true", "x-forwarded-for"),
+        ("use-forwarded-headers=true", "x-forwarded-for"),
+        ("enable-real-ip=true forwarded-for-header=CF-Connecting-IP", "cf-connecting-ip"),
+    ] {
+        let policy = Arc::new(behind_balancer(settings));
+        let allows = |peer: [u8; 4], value: &str| {
+            let headers = [(http::HeaderName::from_static(header), http::HeaderValue::from_bytes(value.as_bytes()).unwrap())];
+            let found = policy.global.as_ref().unwrap().real_ip.as_ref().unwrap().client(peer.into(), &headers.into_iter().collect());
+            policy.access.allows_address(found.map_or(peer.into(), |(client, _)| client))
+        };
+        for value in ["10.0.0.2", "10.0.0.2:80", "[fd00::1]:80", "::ffff:10.0.0.2", "\u{e9}, 10.0.0.2, 10.0.0.1"] {
+            assert!(allows([10, 0, 0, 1], value) && !allows([192, 0, 2, 1], value), "{settings}: {value}");
+        }
+        for value in ["192.0.2.9", "192.0.2.9:80", "[2001:db8::1]:80", "10.0.0.2 192.0.2.9", "\u{e9}, 192.0.2.9", "10.0.0.2, unknown", ""] {
+            assert!(!allows([10, 0, 0, 1], value), "{settings}: {value}");
+        }
+        assert_eq!([1, 2].map(|host| Location::new(&policy).allows_passthrough([10, 0, 0, host].into())), [false, true]);
+    }
+    for settings in ["use-proxy-protocol=true", "enable-real-ip=yes", "enable-real-ip=true proxy-real-ip-cidr=10.0.0.0/33"] {
+        assert!(behind_balancer(settings).closed.is_some(), "{settings}");
+    }
+}
