@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 
 use crate::Ref;
 use crate::object::{Json, Object, plain};
+use crate::redact::{self, HIDDEN};
 use crate::text::shorten;
-
-pub const HIDDEN: &str = "<hidden>";
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Change {
@@ -126,15 +125,23 @@ fn diff(root: &str, before: &Value, after: &Value) -> Vec<FieldChange> {
     let paths: BTreeSet<&String> = before.keys().chain(after.keys()).filter(|path| before.get(*path) != after.get(*path)).collect();
     let field = |path: &String| {
         let (old, new) = (before.get(path), after.get(path));
-        FieldChange { path: path.clone(), before: old.map(|old| changed_lines(old, new)), after: new.map(|new| changed_lines(new, old)) }
+        let shown =
+            |text: &String, other| if is_credential(path) && !redact::is_switch(text) { HIDDEN.into() } else { changed_lines(text, other) };
+        FieldChange { path: path.clone(), before: old.map(|old| shown(old, new)), after: new.map(|new| shown(new, old)) }
     };
     paths.into_iter().map(field).collect()
+}
+
+/// `data.password`, `env[DB_PASSWORD].value` or `httpHeaders[Authorization].value`. Binary data is often a key store.
+fn is_credential(path: &str) -> bool {
+    path.starts_with("binaryData.") || redact::is_credential_name(path.strip_suffix("].value").unwrap_or(path))
 }
 
 /// A ConfigMap value is often a whole file, of which only the changed lines are of interest.
 fn changed_lines(text: &str, other: Option<&String>) -> String {
     let unchanged: BTreeSet<&str> = other.into_iter().flat_map(|other| other.lines()).collect();
-    shorten(&text.lines().filter(|line| !unchanged.contains(line)).collect::<Vec<_>>().join("\n"))
+    // Masked as a whole, because the first line of a private key does not change.
+    shorten(&redact::credentials(text).lines().filter(|line| !unchanged.contains(line)).collect::<Vec<_>>().join("\n"))
 }
 
 fn managers(object: &Value) -> impl Iterator<Item = &Value> {

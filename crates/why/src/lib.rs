@@ -11,6 +11,7 @@ mod graph;
 mod history;
 mod load;
 mod object;
+pub mod redact;
 mod report;
 mod resource;
 mod rules;
@@ -68,6 +69,7 @@ async fn answer(source: &dyn Source, query: &Query) -> Result<Report, Error> {
     }
     let mut report = load::evaluate(source, &mut snapshot, |snapshot| rules::report(snapshot, &query)).await??;
     history::add_changes(source, &snapshot, &mut report.findings).await;
+    report.findings.iter_mut().flat_map(|finding| &mut finding.evidence).for_each(|line| *line = redact::credentials(line));
     Ok(report)
 }
 

@@ -188,3 +188,31 @@ fn commands_pass_text_through_a_shell_unchanged() {
     assert_eq!(run("1 2"), format!("--context=my cluster|label|node/{text}|a=1 2|1 2b|"));
     assert_eq!(run(""), "");
 }
+
+#[tokio::test]
+async fn credentials_are_hidden_wherever_a_pod_echoes_them() {
+    let mut server = Server::with_node("True");
+    server.add("Secret", "db", json!({"data": {"binary": "aHVzaABlbmQ="}}));
+    server.pod("binary", &waiting("RunContainerError", r#"invalid variable "V=hush\x00end""#));
+    server.pod("path", &waiting("CreateContainerConfigError", "subPath /hush is absolute"));
+    server.pod("pull", &waiting("ErrImagePull", "proxy http://app:hush@proxy refused"));
+    server.pod("stalled", &waiting("ContainerCreating", ""));
+    server.add("Event", "e", json!({"involvedObject": {"uid": "stalled", "fieldPath": "spec.containers{main}"}, "message": "hook: hush"}));
+    for (name, value) in [("DB_PASSWORD", "hunter2"), ("URL", "mysql://app:hunter2@db")] {
+        let pod = server.pod(&name[..2], &json!({"terminated": {"exitCode": 1}}));
+        pod["spec"]["containers"][0]["env"] = json!([{"name": name, "value": value}]);
+    }
+    let text = server.report().await.to_string();
+    assert!(!text.contains("hush") && !text.contains("hunter2") && text.matches("<hidden>").count() == 6, "{text}");
+}
+
+#[test]
+fn diffs_hide_credentials_and_keep_the_rest() {
+    let version = |n: u8| {
+        let env = json!([{"name": "API_TOKEN", "value": format!("hush{n}")}, {"name": "URL", "value": format!("amqp://a:hush@mq{n}")}]);
+        let key = format!("-----BEGIN PRIVATE KEY-----\nhush{n}\n-----END PRIVATE KEY-----");
+        json!({"env": env, "args": ["--password", format!("hush{n}")], "data": {"pem": key}, "binaryData": {"jks": format!("hush{n}")}})
+    };
+    let text = Change::between(&Ref::new("Widget", "ns", "a"), &version(1), &version(2)).unwrap().to_string();
+    assert!(!text.contains("hush") && text.contains("amqp://<hidden>@mq2"), "{text}");
+}

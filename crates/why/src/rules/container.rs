@@ -134,7 +134,7 @@ impl Container<'_> {
 
     fn start_error(&self, state: &Value) -> Finding {
         let error = state.text("message");
-        if error.contains("runAsNonRoot") || error.contains("non-root policy") {
+        if error.starts_with("container") && (error.contains("runAsNonRoot") || error.contains("non-root policy")) {
             let fix = self.edit("Run it with a numeric non-root user ID.", &json!({"securityContext": {"runAsUser": 65534}}));
             self.finding("RunsAsRoot", "sets runAsNonRoot but has no numeric non-root user").evidence(error).fix(fix)
         } else if error.contains("exec: ") || error.contains("no command specified") {
@@ -142,7 +142,10 @@ impl Container<'_> {
                 .output(error)
                 .fix(self.edit_command("Use a command that the image contains."))
         } else if state["reason"] == "CreateContainerConfigError" {
-            self.finding("ContainerStartFailed", "has an invalid configuration").evidence(error)
+            let finding = self.finding("ContainerStartFailed", "has an invalid configuration");
+            // Other errors can quote an expanded variable, as in subPathExpr.
+            let has_only_names = ["secret \"", "configmap \"", "couldn't find key "].iter().any(|start| error.starts_with(start));
+            if has_only_names { finding.evidence(error) } else { finding.output(error) }
         } else {
             // The runtime's errors can quote the environment.
             self.finding("ContainerStartFailed", "cannot be started").output(&message(state))

@@ -3,8 +3,8 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::{Context, config, workload};
-use crate::change::HIDDEN;
 use crate::object::{Json, Object};
+use crate::redact::Secrets;
 use crate::report::OUTPUT;
 use crate::snapshot::Lookup;
 use crate::text::shorten;
@@ -24,13 +24,13 @@ fn output(cx: &Context, finding: &mut Finding) {
     if text.trim().is_empty() {
         return;
     }
-    let text = masked(cx, pod, finding.details.started, text)
+    let text = masked(cx, pod, finding.details.started, &text)
         .unwrap_or_else(|| "withheld, because it cannot be masked: a Secret of the pod is unreadable or has changed since".into());
     finding.evidence.extend(text.lines().filter(|line| !line.trim().is_empty()).take(5).map(|line| format!("{OUTPUT}{}", shorten(line))));
 }
 
-fn masked(cx: &Context, pod: &Object, started: Option<jiff::Timestamp>, text: String) -> Option<String> {
-    let mut values = Vec::new();
+fn masked(cx: &Context, pod: &Object, started: Option<jiff::Timestamp>, text: &str) -> Option<String> {
+    let mut secrets = plain_credentials(cx, pod);
     for reference in config::references(pod).iter().filter(|reference| reference.id.kind == "Secret") {
         if reference.optional && cx.is_missing(&reference.id) {
             continue;
@@ -41,13 +41,25 @@ fn masked(cx: &Context, pod: &Object, started: Option<jiff::Timestamp>, text: St
             return None;
         }
         for encoded in secret.string_map("data").into_values() {
-            values.extend(String::from_utf8_lossy(&BASE64_STANDARD.decode(&encoded).ok()?).lines().map(|line| line.trim().to_owned()));
-            values.push(encoded);
+            secrets.add(&BASE64_STANDARD.decode(&encoded).ok()?);
         }
     }
-    // One value may contain another.
-    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
-    Some(values.iter().filter(|value| !value.is_empty()).fold(text, |text, value| text.replace(value, "\0")).replace('\0', HIDDEN))
+    Some(secrets.mask(text))
+}
+
+/// The credentials that a pod gets outside Secrets: in variables, arguments and ConfigMaps.
+fn plain_credentials(cx: &Context, pod: &Object) -> Secrets {
+    let mut secrets = Secrets::default();
+    for container in pod.containers() {
+        container.items("env").for_each(|variable| secrets.add_setting(variable.text("name"), variable.text("value")));
+        let words: Vec<&str> = container.items("command").chain(container.items("args")).filter_map(|word| word.as_str()).collect();
+        secrets.add_setting("", &words.join(" "));
+    }
+    let ids = config::references(pod).into_iter().map(|reference| reference.id);
+    for map in ids.filter(|id| id.kind == "ConfigMap" && id.name != "kube-root-ca.crt").filter_map(|id| cx.get(&id)) {
+        map.string_map("data").iter().for_each(|(key, value)| secrets.add_setting(key, value));
+    }
+    secrets
 }
 
 fn rollout(cx: &Context, finding: &mut Finding) -> Option<()> {

@@ -165,10 +165,17 @@ impl<'a> Context<'a> {
     fn unexplained(&self, object: &Object, state: &str) -> Finding {
         let cause = &self.workload(object).id;
         let subject = if *cause == object.id { cause.to_string() } else { format!("A {} of {cause}", object.id.kind) };
-        let finding = Finding::new(UNEXPLAINED, cause, format!("{subject} {state}; the cause could not be determined"));
-        // Probe events quote the container's output.
-        let events = self.warnings(object).into_iter().filter(|event| !matches!(event.text("reason"), "Unhealthy" | "ProbeWarning"));
-        events.take(2).fold(finding, |finding, event| finding.evidence(message(event)))
+        let mut finding = Finding::new(UNEXPLAINED, cause, format!("{subject} {state}; the cause could not be determined"));
+        finding.details.started = object.created;
+        for event in self.warnings(object).into_iter().take(2) {
+            // Events about a container quote its probes, hooks and expanded variables.
+            if event.text("involvedObject.fieldPath").is_empty() {
+                finding = finding.evidence(message(event));
+            } else {
+                finding.details.output.extend([message(event), "\n".into()]);
+            }
+        }
+        finding
     }
 
     /// A mistyped namespace must not look healthy. Tenants often may not read their Namespace, so it is read only if it has no pods.
