@@ -69,18 +69,24 @@ pub async fn adopt(client: &Client, classes: &[Arc<IngressClass>], wanted: &[Str
     for class in classes {
         let name = class.metadata.name.clone().unwrap_or_default();
         if is_marked(class, ADOPTED) != wanted.contains(&name) {
-            let patch = json!({"metadata": {"annotations": {ADOPTED: wanted.contains(&name).then_some("true")}}});
-            Api::<IngressClass>::all(client.clone()).patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+            mark(client, &name, wanted.contains(&name)).await?;
         }
     }
     Ok(())
 }
 
-/// Uninstalling ingress-nginx deletes its class.
+async fn mark(client: &Client, name: &str, is_adopted: bool) -> kube::Result<()> {
+    let patch = json!({"metadata": {"annotations": {ADOPTED: is_adopted.then_some("true")}}});
+    Api::<IngressClass>::all(client.clone()).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
+}
+
+/// Uninstalling ingress-nginx deletes its class, and a user's class that replaces ours lacks the mark.
 pub async fn create_missing(client: &Client, classes: &[Arc<IngressClass>], wanted: &[String]) -> kube::Result<()> {
     for name in wanted {
-        if classes.iter().all(|class| class.metadata.name.as_ref() != Some(name)) {
-            create(client, name, NGINX_CONTROLLER, Some(ADOPTED)).await?;
+        match classes.iter().find(|class| class.metadata.name.as_ref() == Some(name)) {
+            None => create(client, name, NGINX_CONTROLLER, Some(ADOPTED)).await?,
+            Some(class) if !is_marked(class, ADOPTED) => mark(client, name, true).await?,
+            Some(_) => {}
         }
     }
     Ok(())

@@ -54,7 +54,7 @@ pub async fn create_object(call: &Call, object: Box<dyn Object>, ownership: Owne
 }
 
 /// The object as defaults and admission make it.
-async fn shaped(call: &Call, mut object: Box<dyn Object>, ownership: &Ownership) -> Result<Draft, StatusError> {
+pub async fn shaped(call: &Call, mut object: Box<dyn Object>, ownership: &Ownership) -> Result<Draft, StatusError> {
     // An apply comes here, too, and what it makes would keep the definition from ever going.
     if is_ending(call) {
         return Err(StatusError::forbidden(call.info().group, call.info().resource, call.name(), ENDING));

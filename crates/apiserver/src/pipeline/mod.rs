@@ -7,6 +7,7 @@ mod cluster_id;
 mod components;
 pub(crate) mod convert;
 mod create;
+mod defaults;
 mod delete;
 mod encode;
 mod frames;
@@ -289,14 +290,18 @@ async fn dispatch(call: &mut Call, body: RequestBody) -> Result<Response<Body>, 
     if call.resource.collection.is_none() {
         return review::serve(call, &bytes).boxed().await;
     }
+    if defaults::is_candidate(call) { defaults::serve(call, &bytes).boxed().await } else { by_verb(call, &bytes).await }
+}
+
+async fn by_verb(call: &mut Call, bytes: &bytes::Bytes) -> Result<Response<Body>, StatusError> {
     match call.verb {
         "get" => get::get(call).boxed().await,
         "list" => list::list(call).boxed().await,
-        "create" => create::create(call, &bytes).boxed().await,
-        "update" => update::update(call, &bytes).boxed().await,
-        "patch" => patch::patch(call, &bytes).boxed().await,
-        "delete" => delete::delete(call, &bytes).boxed().await,
-        "deletecollection" => delete::delete_collection(call, &bytes).boxed().await,
+        "create" => create::create(call, bytes).boxed().await,
+        "update" => update::update(call, bytes).boxed().await,
+        "patch" => patch::patch(call, bytes).boxed().await,
+        "delete" => delete::delete(call, bytes).boxed().await,
+        "deletecollection" => delete::delete_collection(call, bytes).boxed().await,
         _ => Err(method_not_allowed()),
     }
 }

@@ -171,7 +171,7 @@ fn check_repeated(call: &mut Call, validation: Validation, repeated: Vec<String>
 }
 
 /// The patched value as an object of the row. `repeated` are the fields that the patch had twice.
-fn decode(call: &mut Call, mut value: Value, validation: Validation, repeated: Vec<String>) -> Result<Box<dyn Object>, StatusError> {
+pub fn decode(call: &mut Call, mut value: Value, validation: Validation, repeated: Vec<String>) -> Result<Box<dyn Object>, StatusError> {
     // Before it is compared with what is stored: what is not written is no change.
     kinds::omit::empties(&mut value, call.resource.row.schema());
     body::check_patched(call, &mut value, &repeated, validation).map_err(|why| does_not_fit(&why))?;
@@ -249,7 +249,7 @@ async fn create_applied(call: &mut Call, bytes: &[u8], config: &Value, validatio
 }
 
 /// The applied configuration must name the object of the URL and may not bring managedFields.
-fn check_config(call: &Call, config: &mut Value) -> Result<(), StatusError> {
+pub fn check_config(call: &Call, config: &mut Value) -> Result<(), StatusError> {
     let (api_version, kind) = (super::text(config, "/apiVersion"), super::text(config, "/kind"));
     if api_version != call.resource.api_version || kind != call.info().kind {
         let core = if api_version.contains('/') { "" } else { "/" };

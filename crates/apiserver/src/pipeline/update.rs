@@ -243,7 +243,7 @@ async fn swap(call: &Call, current: Current, mut wanted: Box<dyn Object>, owners
 }
 
 /// The object must be the one that the caller has seen.
-fn check_identity(call: &Call, entry: &Entry, old: &dyn Object, wanted: &dyn Object) -> Result<(), StatusError> {
+pub fn check_identity(call: &Call, entry: &Entry, old: &dyn Object, wanted: &dyn Object) -> Result<(), StatusError> {
     let version = wanted.meta().resource_version.as_deref().unwrap_or_default();
     if !version.is_empty() && version != "0" && version != entry.revision.to_string() {
         if version.parse::<u64>().is_err() {
