@@ -12,6 +12,8 @@ use crate::{Change, Fix};
 const MAX_AFFECTED: usize = 20;
 /// Logs and history take several requests per finding, so only this many findings get them.
 pub const MAX_DETAILED: usize = 20;
+/// Reasons whose evidence is a message that a workload may have written: as a webhook, or in a condition or an event.
+const QUOTING: [&str; 5] = ["AdmissionDenied", "ConditionFalse", "CreationRejected", "ReadinessGateUnmet", crate::rules::UNEXPLAINED];
 /// Starts each line of evidence that a container wrote.
 pub const OUTPUT: &str = "output: ";
 
@@ -56,7 +58,8 @@ impl Report {
     /// Drops container output and changed values, which may hold credentials that are not stored in Secrets.
     pub fn strip_application_data(&mut self) {
         for finding in &mut self.findings {
-            finding.evidence.retain(|line| !line.starts_with(OUTPUT));
+            let is_quoted = QUOTING.contains(&finding.reason.as_str());
+            finding.evidence.retain(|line| !is_quoted && !line.starts_with(OUTPUT));
             finding.change.iter_mut().flat_map(|change| &mut change.diff).for_each(crate::FieldChange::hide);
         }
     }
