@@ -1,5 +1,7 @@
 //! `oxikube support-bundle`: a fixed list of diagnostics in one archive. Must never include keys, kubeconfigs, Secrets or container output.
 
+mod logs;
+
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -9,7 +11,6 @@ use anyhow::{Context, Result, ensure};
 use flate2::write::GzEncoder;
 use kubeadm::logs::Log;
 use node_state::Installation;
-use regex::Regex;
 use serde_json::{Value, json};
 use steps::{probe, say};
 
@@ -18,31 +19,12 @@ use crate::status;
 const LOG_BYTES: u64 = 2 << 20;
 const JOURNAL_LINES: usize = 10_000;
 
-/// Patterns of credentials. Group 1 is context, which is kept.
-const CREDENTIALS: &[&str] = &[
-    r"(?s)()-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|\z)",
-    r"(://)[^/\s]+@",
-    r"()eyJ[\w-]+\.[\w-]+\.[\w-]+",
-    r"(\b[a-z0-9]{6}\.)[a-z0-9]{16}\b",
-    r"(\b(?:Bearer|Basic) )[\w.~+/=-]{8,}",
-    r#"(?i)((?:password|passphrase|token|secret|signature|credential|(?:access|api|secret|certificate)[-_]?key)(?:=|\\?": ?))(?:\\?"[^"]*"|[^\s&"]+)"#,
-    r"(?i)(-header=[^:\s]+:).*",
-];
-
-struct Redactor(Vec<Regex>);
-
-impl Redactor {
-    fn new() -> Result<Self> {
-        Ok(Self(CREDENTIALS.iter().map(|pattern| Regex::new(pattern)).collect::<Result<_, _>>()?))
-    }
-
-    fn redact(&self, value: &mut Value) {
-        match value {
-            Value::String(text) => self.0.iter().for_each(|pattern| *text = pattern.replace_all(text, "${1}<hidden>").into_owned()),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.redact(item)),
-            Value::Object(fields) => fields.values_mut().for_each(|field| self.redact(field)),
-            _ => {}
-        }
+fn redact(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = why::redact::credentials(text),
+        Value::Array(items) => items.iter_mut().for_each(redact),
+        Value::Object(fields) => fields.values_mut().for_each(redact),
+        _ => {}
     }
 }
 
@@ -52,22 +34,22 @@ pub async fn write(node: &Installation, path: &Path) -> Result<()> {
     say!("Collecting status, findings, configuration and logs...");
     let parts = [
         ("host.json", Ok(host())),
-        ("status.json", Ok(json!(status::collect(node).await))),
+        ("status.json", Ok(node_status(node).await)),
         ("findings.json", findings(node).await),
         (
             "config.json",
             Installation::effective_config(&node.layout, None).map(|(file, settings)| json!({"file": file, "settings": settings})),
         ),
-        ("oxikube.log", tail(&node_state::logs::log(&node.layout))),
-        ("containerd.log", tail(&node_state::logs::containerd_log(&node.layout))),
+        ("oxikube.log", tail(&node_state::logs::log(&node.layout)).map(|log| self::logs::oxikube(&log).into())),
+        ("containerd.log", tail(&node_state::logs::containerd_log(&node.layout)).map(|log| self::logs::containerd(&log).into())),
     ];
-    let (redactor, mut archive) = (Redactor::new()?, tar::Builder::new(GzEncoder::new(Vec::new(), flate2::Compression::default())));
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), flate2::Compression::default()));
     for (name, content) in parts {
         let mut content = content.unwrap_or_else(|error| {
             say!("Warning: {name} could not be collected: {}", probe::explain(&error));
             json!({"error": probe::explain(&error)})
         });
-        redactor.redact(&mut content);
+        redact(&mut content);
         let text = if let Value::String(text) = content { text } else { format!("{content:#}\n") };
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
@@ -87,6 +69,17 @@ fn host() -> Value {
     json!({"version": env!("CARGO_PKG_VERSION"), "architecture": std::env::consts::ARCH, "time": base::clock::now(), "files": files})
 }
 
+async fn node_status(node: &Installation) -> Value {
+    let mut status = status::collect(node).await;
+    // After the name of the file comes an error that may quote a Secret in it.
+    for check in status.checks.iter_mut().filter(|check| check.name == "addons") {
+        if let Some((file, _)) = check.message.split_once(": ") {
+            check.message = format!("{file}: {}", why::redact::HIDDEN);
+        }
+    }
+    json!(status)
+}
+
 async fn findings(node: &Installation) -> Result<Value> {
     // A worker's credentials cover little more than its own Node.
     let query = if node.is_control_plane() { why::Query::Cluster } else { why::Query::Object(why::Ref::new("Node", "", node.name())) };
@@ -96,12 +89,12 @@ async fn findings(node: &Installation) -> Result<Value> {
     Ok(json!(report))
 }
 
-fn tail(log: &Log) -> Result<Value> {
-    let Log::File(path) = log else { return Ok(log.tail(JOURNAL_LINES).into()) };
+fn tail(log: &Log) -> Result<String> {
+    let Log::File(path) = log else { return Ok(log.tail(JOURNAL_LINES)) };
     let mut file = File::open(path).with_context(|| format!("reading {}", path.display()))?;
     let start = file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_BYTES)))?;
     let mut bytes = Vec::new();
     file.take(LOG_BYTES).read_to_end(&mut bytes)?;
     // A credential in a truncated line could escape its pattern.
-    Ok(String::from_utf8_lossy(&bytes).split_inclusive('\n').skip(usize::from(start > 0)).collect::<String>().into())
+    Ok(String::from_utf8_lossy(&bytes).split_inclusive('\n').skip(usize::from(start > 0)).collect())
 }

@@ -107,8 +107,8 @@ pub fn status_and_bundle(cluster: &Cluster) -> Result<()> {
     std::os::unix::fs::symlink(cluster.binary(), cluster.host.path("kubectl-why"))?;
     fails_with(shell(cluster, "rollout", "PATH=$HOME:$PATH kubectl why -n rollout svc/app"), finding)?;
 
-    let credentials = r#"planted http://user:hunter2@proxy abcdef.hunter0123456789 password="a hunter2" {"token":"hunter2"} Bearer hunter2345 eyJa.hunter.c"#;
-    shell(cluster, "default", &format!("echo '{credentials}' >>data/oxikube.log; echo runtime-line >>data/containerd.log"))?;
+    let credentials = r#"2026-01-01T00:00:00Z WARN test: planted http://user:hunter2@proxy abcdef.hunter0123456789 password="a hunter2" {"token":"hunter2"} Bearer hunter2345 eyJa.hunter.c"#;
+    shell(cluster, "default", &format!("echo '{credentials}' >>data/oxikube.log; echo containerd: runtime-line >>data/containerd.log"))?;
     let content = bundle(cluster, "running.tar.gz")?;
     for wanted in [finding, "SelectorMismatch", "max-pods=200", "planted", "runtime-line", "\"components\""] {
         ensure!(content.contains(wanted), "the bundle lacks {wanted:?}");
