@@ -36,6 +36,7 @@ pub async fn load_from(store: &Store, open: impl FnOnce() -> Result<Box<dyn Read
             result => result?,
         }
         store.label(name, PINNED).await.with_context(|| format!("pinning {name}"))?;
+        store.add_digests(&store.record(name).await?, None).await.with_context(|| format!("recording the digest of {name}"))?;
     }
     Ok(names)
 }

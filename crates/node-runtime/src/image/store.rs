@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use container_api::content::content_client::ContentClient;
 use container_api::content::{ReadContentRequest, ReadContentResponse};
-use container_api::images::{DeleteImageRequest, Image, UpdateImageRequest};
+use container_api::images::{CreateImageRequest, DeleteImageRequest, Image, UpdateImageRequest};
 use container_api::snapshots::{
     RemoveSnapshotRequest, StatSnapshotRequest, StatSnapshotResponse, ViewSnapshotRequest, ViewSnapshotResponse,
 };
@@ -15,6 +15,9 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::Error;
 use crate::runtime::Runtime;
+
+/// Labels a `name@digest` record that does not stem from a pull.
+pub(super) const LOADED: &str = "oxikube.io/loaded";
 
 #[derive(Clone)]
 pub struct Store {
@@ -53,6 +56,21 @@ impl Store {
         let mut request = UpdateImageRequest { image: Some(image), ..Default::default() };
         request.update_mask.get_or_insert_default().paths.push(format!("labels.{key}"));
         call::<()>(&self.runtime.channel, "/containerd.services.images.v1.Images/Update", request).await?;
+        Ok(())
+    }
+
+    /// Records `REPOSITORY@DIGEST` as a pull does, for the image's manifest and its index. A shared image arrives without its `index`.
+    pub(super) async fn add_digests(&self, record: &Image, index: Option<&str>) -> Result<(), Error> {
+        let manifest = super::manifest::Manifest::read(self, record).await?.descriptor.digest;
+        for digest in std::collections::BTreeSet::from_iter([target(record), &manifest].into_iter().chain(index)) {
+            let name = format!("{}@{digest}", kubelet::pod::keyring::repository(&record.name));
+            let image = Image { name, target: record.target.clone(), labels: [(LOADED.into(), "true".into())].into(), ..Image::default() };
+            let request = CreateImageRequest { image: Some(image), ..Default::default() };
+            match call::<()>(&self.runtime.channel, "/containerd.services.images.v1.Images/Create", request).await {
+                Err(status) if status.code() != Code::AlreadyExists => return Err(status.into()),
+                _ => {}
+            }
+        }
         Ok(())
     }
 

@@ -191,7 +191,7 @@ async fn remove(store: &Store, client: Option<&Client>, reference: &str, force: 
     ensure!(local.is_some() || cluster.is_some(), image::Error::NotFound(name));
     let user = match (cluster, local.and_then(|image| image.id.as_deref())) {
         _ if force => None,
-        (Some(client), _) => pod_using(client, &name).await?,
+        (Some(client), _) => pod_using(client, &name, local.map_or(&[], |image| &image.digests)).await?,
         (None, Some(id)) => store.runtime.pod_using(id).await?,
         (None, None) => None,
     };
@@ -210,13 +210,15 @@ async fn remove(store: &Store, client: Option<&Client>, reference: &str, force: 
 }
 
 /// An unfinished pod anywhere in the cluster that names the image.
-async fn pod_using(client: &Client, name: &str) -> Result<Option<String>> {
+async fn pod_using(client: &Client, name: &str, digests: &[String]) -> Result<Option<String>> {
     let mut params = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").limit(500);
     loop {
         let page = Api::<Pod>::all(client.clone()).list(&params).await.context("listing pods")?;
         for pod in &page.items {
             let mut containers = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-            if containers.any(|container| container.image.as_deref().is_some_and(|used| image::normalize(used) == name)) {
+            if containers.any(|container| {
+                container.image.as_deref().map(image::normalize).is_some_and(|used| used == name || digests.contains(&used))
+            }) {
                 return Ok(Some(format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any())));
             }
         }

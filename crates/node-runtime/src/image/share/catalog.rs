@@ -23,6 +23,9 @@ pub struct Entry {
     pub architecture: String,
     /// The manifest digest, or `None` for a removed image. Removal is explicit so that a lost or restored catalog deletes nothing.
     pub manifest: Option<String>,
+    /// The digest of the multi-platform index that lists the manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<String>,
     /// Orders the changes to one name: Unix milliseconds, but always greater than the previous one.
     pub generation: i64,
 }
@@ -41,20 +44,21 @@ impl Catalog {
 
     /// Lists this node's version of the image. Returns the changed entries.
     pub async fn add(&self, store: &Store, name: &str) -> Result<Vec<Entry>> {
-        let manifest = Manifest::read(store, &store.record(name).await?).await?;
-        self.update(name, Some(&manifest.descriptor.digest)).await
+        let record = store.record(name).await?;
+        let manifest = Manifest::read(store, &record).await?.descriptor.digest;
+        self.update(name, Some(&manifest), Some(crate::image::store::target(&record)).filter(|root| *root != manifest)).await
     }
 
     /// Marks the image as removed, for all architectures. Returns the changed entries.
     pub async fn remove(&self, name: &str) -> Result<Vec<Entry>> {
-        self.update(name, None).await
+        self.update(name, None, None).await
     }
 
-    async fn update(&self, name: &str, manifest: Option<&str>) -> Result<Vec<Entry>> {
+    async fn update(&self, name: &str, manifest: Option<&str>, index: Option<&str>) -> Result<Vec<Entry>> {
         loop {
             let mut map = self.0.get_opt(NAME).await.with_context(|| format!("reading ConfigMap {NAMESPACE}/{NAME}"))?.unwrap_or_default();
             let mut all = entries(&map);
-            let changed = change(&mut all, name, manifest, base::clock::unix_ms());
+            let changed = change(&mut all, name, manifest, index, base::clock::unix_ms());
             map.data = Some(encode(&all));
             let written = match map.metadata.name.replace(NAME.to_owned()) {
                 Some(_) => self.0.replace(NAME, &PostParams::default(), &map).await,
@@ -77,15 +81,16 @@ fn encode(entries: &[Entry]) -> BTreeMap<String, String> {
     entries.iter().map(|entry| (key(entry), serde_json::json!(entry).to_string())).collect()
 }
 
-fn change(all: &mut Vec<Entry>, name: &str, manifest: Option<&str>, now: i64) -> Vec<Entry> {
+fn change(all: &mut Vec<Entry>, name: &str, manifest: Option<&str>, index: Option<&str>, now: i64) -> Vec<Entry> {
     all.retain(|entry| entry.manifest.is_some() || now.saturating_sub(entry.generation) < TOMBSTONE_MS);
     let is_affected = |entry: &Entry| entry.name == name && (manifest.is_none() || entry.architecture == architecture());
     if !all.iter().any(is_affected) {
-        all.push(Entry { name: name.to_owned(), architecture: architecture().to_owned(), manifest: None, generation: 0 });
+        all.push(Entry { name: name.to_owned(), architecture: architecture().to_owned(), manifest: None, index: None, generation: 0 });
     }
     let mut changed = Vec::new();
     for entry in all.iter_mut().filter(|entry| is_affected(entry)) {
         entry.manifest = manifest.map(str::to_owned);
+        entry.index = index.map(str::to_owned);
         entry.generation = now.max(entry.generation.saturating_add(1));
         changed.push(entry.clone());
     }
@@ -98,12 +103,13 @@ mod tests {
 
     #[test]
     fn generations_grow_and_only_tombstones_expire() {
-        let mut all = vec![Entry { name: "a".into(), architecture: "other".into(), manifest: Some("0".into()), generation: 1 }];
-        assert_eq!(change(&mut all, "a", Some("1"), 100).len(), 1, "another architecture keeps its own image");
-        assert_eq!(change(&mut all, "a", Some("2"), 50)[0].generation, 101, "the clock went backwards");
-        change(&mut all, "b", Some("3"), 100);
-        assert_eq!(change(&mut all, "a", None, 200).len(), 2);
-        change(&mut all, "c", Some("4"), 200 + TOMBSTONE_MS);
+        let mut all =
+            vec![Entry { name: "a".into(), architecture: "other".into(), manifest: Some("0".into()), index: None, generation: 1 }];
+        assert_eq!(change(&mut all, "a", Some("1"), None, 100).len(), 1, "another architecture keeps its own image");
+        assert_eq!(change(&mut all, "a", Some("2"), None, 50)[0].generation, 101, "the clock went backwards");
+        change(&mut all, "b", Some("3"), None, 100);
+        assert_eq!(change(&mut all, "a", None, None, 200).len(), 2);
+        change(&mut all, "c", Some("4"), None, 200 + TOMBSTONE_MS);
         assert_eq!(all.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>(), ["b", "c"]);
     }
 }

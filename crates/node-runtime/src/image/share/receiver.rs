@@ -135,6 +135,7 @@ async fn is_loaded(store: &Store, record: &Image, digest: &str) -> bool {
 }
 
 async fn mark(store: &Store, entry: &Entry) -> Result<(), Error> {
+    store.add_digests(&store.record(&entry.name).await?, entry.index.as_deref()).await?;
     store.label(&entry.name, (GENERATION_LABEL, &entry.generation.to_string())).await
 }
 
