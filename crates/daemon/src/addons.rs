@@ -120,7 +120,10 @@ async fn remove_dns(client: &Client) -> kube::Result<()> {
 /// Existing volumes and their data stay.
 async fn remove_storage(client: &Client) -> kube::Result<()> {
     let classes = Api::<StorageClass>::all(client.clone());
-    if classes.get_opt("local-path").await?.is_some_and(|class| class.provisioner == "oxikube.io/local-path") {
+    let is_replaced = |class: &StorageClass| {
+        class.metadata.managed_fields.as_ref().is_some_and(|all| all.iter().all(|entry| entry.manager.as_deref() != Some("oxikube")))
+    };
+    if classes.get_opt("local-path").await?.is_some_and(|class| class.provisioner == "oxikube.io/local-path" && !is_replaced(&class)) {
         classes.delete("local-path", &Default::default()).await?;
     }
     Ok(())
@@ -184,8 +187,12 @@ async fn storage(client: &Client) -> Result<()> {
     for object in [role, account, binding] {
         apply(client, object).await?;
     }
+    // The newest default class takes precedence, so recreating ours must not displace the user's.
+    const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+    let others = Api::<StorageClass>::all(client.clone()).list(&Default::default()).await?.items;
+    let is_default = !others.iter().filter_map(|class| class.metadata.annotations.as_ref()?.get(DEFAULT)).any(|value| value == "true");
     let class = StorageClass::decode_value(&json!({
-        "metadata": { "name": "local-path", "annotations": { "storageclass.kubernetes.io/is-default-class": "true" } },
+        "metadata": { "name": "local-path", "annotations": { DEFAULT: is_default.to_string() } },
         "provisioner": "oxikube.io/local-path", "volumeBindingMode": "WaitForFirstConsumer", "reclaimPolicy": "Delete",
     }))?;
     // Which class is the default one is up to the user.
