@@ -9,6 +9,7 @@ pub mod leave;
 pub mod migrate;
 mod observe;
 pub mod plan;
+mod portability;
 pub mod restore;
 pub mod rollback;
 pub mod rotate_ca;

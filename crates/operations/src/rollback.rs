@@ -25,6 +25,7 @@ pub async fn rollback(layout: &Layout) -> Result<()> {
     }
     let help = Command::new(&previous).args(["up", "--help"]).output().with_context(|| format!("running {}", previous.display()))?;
     let help = String::from_utf8_lossy(&help.stdout);
+    crate::portability::check(&node, &previous, &help)?;
     let reads_config = help.contains("--unset");
     let ignored = if reads_config { Vec::new() } else { legacy::unsupported(&node)? };
     if !ignored.is_empty() {

@@ -52,6 +52,7 @@ async fn plan_and_apply(request: &Request, layout: &Layout) -> Result<Outcome> {
     };
     let mut sources = before.clone();
     sources.change(&request.changes)?;
+    sources.warnings()?.iter().for_each(|warning| say!("Warning: {warning}"));
     if request.mode != Mode::Foreground {
         steps::managed_runtime::adopt_proxy(&mut sources, &request.changes)?;
     }

@@ -160,6 +160,7 @@ pub async fn start_runtime(node: Arc<Installation>, supervisor: &Supervisor) -> 
 /// containerd is adopted across restarts of the daemon, so it is watched through its pid file. Stopping the component leaves it running.
 async fn start_containerd(node: Arc<Installation>, tasks: Tasks) -> Result<()> {
     steps::managed_runtime::start(&node).await?;
+    node_runtime::containerd::serve_rewrites(&node.layout, &tasks).await?;
     let pid_file = node.layout.containerd_pid_file();
     let pid = kubeadm::daemon::running(&pid_file, "containerd").context("containerd exited")?;
     tasks.spawn_critical("containerd process", async move {

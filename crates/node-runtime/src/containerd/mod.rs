@@ -4,6 +4,7 @@ mod config;
 mod drop_ins;
 mod proxy;
 mod registries;
+mod rewrite;
 pub mod runtimes;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,8 @@ use node_state::layout::{Layout, NetworkFolders};
 use self::config::Generated;
 pub use self::config::{ConfigError, Settings};
 pub use self::proxy::Proxy;
-pub use self::registries::tls_files;
+pub use self::registries::{has_rewrites, tls_files};
+pub use self::rewrite::serve_rewrites;
 use crate::runtime::Runtime;
 
 /// How long a freshly started containerd may take to open its socket.
@@ -64,7 +66,7 @@ pub async fn ensure_for_teardown(layout: &Layout, network: &NetworkFolders) -> R
 
 /// Validates the configuration without changing anything. Returns warnings.
 pub fn check(layout: &Layout, settings: &Settings) -> Result<Vec<String>, ConfigError> {
-    drop_ins::check(layout, &Generated::new(layout, settings)?.config)
+    Ok([drop_ins::check(layout, &Generated::new(layout, settings)?.config)?, registries::Registries::read(layout)?.warnings()].concat())
 }
 
 /// Why the running containerd does not have the configuration that the last [`ensure`] asked for.

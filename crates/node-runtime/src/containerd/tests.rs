@@ -62,7 +62,8 @@ fn errors_name_the_file_and_the_cause_but_no_password() {
         ("registries.yaml", "configs: {'https://a.example': {}}", "not a registry name"),
         ("registries.yaml", "mirrors: {a.example: {endpoint: ['https://u:hunter2@b']}}", "without credentials"),
         ("registries.yaml", "mirrors: {a.example: {endpoint: ['ftp://b']}}", "http or https"),
-        ("registries.yaml", "mirrors: {a.example: {rewrite: {a: b}}}", "fork"),
+        ("registries.yaml", "mirrors: {a.example: {rewrite: {'(': b}}}", "regular expression"),
+        ("registries.yaml", "auths: {}\nconfigs: {a.example: {auth: {pass: hunter2}}}", "configs), configs.a.example.auth.pass"),
         ("registries.yaml", "configs: {'*': {auth: {password: hunter2}}}", "every registry"),
         ("registries.yaml", "configs: {a.example: {auth: hunter2}}", "a.example.auth"),
         ("registries.yaml", "configs:\n  a.example: {auth: {password: \"hunter2}}", "line 2"),
@@ -84,4 +85,16 @@ fn proxies_are_validated() {
     assert_eq!(json!(with("http://u:p@proxy:1").unwrap().environment), json!({"HTTPS_PROXY": "http://u:p@proxy:1", "NO_PROXY": ".svc"}));
     assert!(with("").unwrap().environment.is_empty());
     assert!(matches!(with("not a url"), Err(ConfigError::Proxy("https-proxy"))));
+}
+
+#[test]
+fn a_wildcard_does_not_turn_off_verification_where_credentials_go() {
+    for hub in ["docker.io", "registry-1.docker.io"] {
+        let login = json!({"auth": {"username": "ci"}});
+        let configs = json!({"*": {"tls": {"insecure_skip_verify": true}}, "private.test:5443": login, hub: login});
+        let file = json!({"configs": configs, "mirrors": {"a.test": {"endpoint": ["private.test:5443"]}}});
+        let hosts = generate(&[("registries.yaml", &file.to_string())]).unwrap().hosts;
+        let names = ["_default", "a.test", "private.test:5443", "docker.io", "registry-1.docker.io"];
+        assert_eq!(names.map(|name| hosts[name].matches("skip_verify").count()), [1, 1, 0, 0, 0]);
+    }
 }

@@ -1,8 +1,13 @@
-//! What the operator wants: defaults, overlaid by settings inherited from the cluster, overlaid by `config.yaml`. Flags edit that file.
+//! What the operator wants: defaults, overlaid by settings inherited from the cluster, overlaid by `config.yaml` and its drop-ins.
+//! Flags edit those files.
 
 pub mod cloud;
+mod coerce;
+mod drop_ins;
 mod file;
+mod k3s;
 mod keys;
+mod merged;
 mod per_family;
 mod snapshotter;
 #[cfg(test)]
@@ -14,6 +19,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub use self::drop_ins::{DropIn, read_text};
 pub use self::keys::*;
 pub use self::per_family::{OfFamily, PerFamily};
 pub use self::values::{Values, arg_name};
@@ -24,6 +30,8 @@ pub enum Problem {
     Syntax(String),
     #[error("unknown key {name:?}; did you mean {nearest:?}?")]
     UnknownKey { name: String, nearest: &'static str },
+    #[error("k3s' {name} is not supported: {advice}")]
+    Unsupported { name: String, advice: &'static str },
     #[error("invalid value for {key}: {cause}")]
     Invalid { key: &'static str, cause: String },
     #[error("unknown kind {0:?}; expected Config, KubeletConfiguration, KubeProxyConfiguration or KubeSchedulerConfiguration")]
@@ -41,9 +49,21 @@ impl Problem {
 }
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}:{line}: {problem}", path.display())]
+pub struct Located {
+    path: PathBuf,
+    line: usize,
+    problem: Problem,
+}
+
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{}:{line}: {problem}", path.display())]
-    File { path: PathBuf, line: usize, problem: Problem },
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    Files(Vec<Located>),
+    #[error("cannot read {}: {}", .0.display(), .1)]
+    Read(PathBuf, std::io::Error),
+    #[error("{} is not UTF-8 text", .0.display())]
+    Encoding(PathBuf),
     #[error(transparent)]
     Flag(#[from] Problem),
     #[error("invalid setting inherited from the cluster: {0}")]
@@ -67,6 +87,8 @@ pub struct Sources {
     pub path: Option<PathBuf>,
     /// The contents of the configuration file.
     pub text: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drop_ins: Vec<DropIn>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -88,9 +110,19 @@ pub struct Effective {
 pub const FILE_NAME: &str = "config.yaml";
 
 impl Sources {
+    fn merged(&self) -> Result<merged::Merged, Error> {
+        let path = self.path.clone().unwrap_or_else(|| FILE_NAME.into());
+        let drop_ins = self.drop_ins.iter().map(|file| (file.path(&path), file.text.as_str()));
+        merged::merge(&[(path.clone(), self.text.as_str())].into_iter().chain(drop_ins).collect::<Vec<_>>())
+    }
+
     pub fn file_values(&self) -> Result<Values, Error> {
-        let path = || self.path.clone().unwrap_or_else(|| FILE_NAME.into());
-        file::parse(&self.text).map_err(|(line, problem)| Error::File { path: path(), line, problem })
+        Ok(self.merged()?.values)
+    }
+
+    /// The keys of k3s that are accepted, but have no effect or another one.
+    pub fn warnings(&self) -> Result<Vec<String>, Error> {
+        Ok(self.merged()?.warnings)
     }
 
     /// Everything that is set explicitly.
@@ -106,19 +138,40 @@ impl Sources {
 
     /// Applies `changes`, except join credentials, which are never stored.
     pub fn change(&mut self, changes: &Changes) -> Result<(), Error> {
-        let mut values = self.file_values()?;
+        let merged = self.merged()?;
+        let mut values = merged.values.clone();
         for target in &changes.unset {
             scope(arg_name(target)).ok_or_else(|| Problem::unknown_key(arg_name(target)))?;
             values.unset(target.trim_start_matches('-'));
             self.inherited.unset(target.trim_start_matches('-'));
         }
         for (name, value) in &changes.set.0 {
-            if let Some(value) = file::checked(name, value)?.filter(|_| scope(name) != Some(Scope::Join)) {
+            if let Some(value) = coerce::checked(name, value)?.filter(|_| scope(name) != Some(Scope::Join)) {
                 values.set(name, value);
             }
         }
-        self.text = file::rewrite(&self.text, &values);
+        if self.text.trim().is_empty() {
+            self.text = file::header();
+        }
+        let names = KEYS.iter().map(|key| key.name).chain(KINDS.iter().map(|(kind, _)| *kind));
+        for name in names.filter(|name| merged.values.0.get(*name) != values.0.get(*name)) {
+            self.store(name, values.0.get(name), &merged.origins);
+        }
         Ok(())
+    }
+
+    /// Writes a key in place of the last entry that bears on it, and removes the others.
+    fn store(&mut self, key: &str, value: Option<&Value>, origins: &[merged::Origin]) {
+        let mut places: Vec<_> = origins.iter().filter(|origin| origin.key == key).map(|origin| (origin.file, &*origin.spelling)).collect();
+        let last = places.pop().unwrap_or((0, key));
+        for ((index, spelling), value) in places.into_iter().map(|place| (place, None)).chain([(last, value)]) {
+            let text = index.checked_sub(1).map_or(&mut self.text, |index| {
+                let drop_in = &mut self.drop_ins[index];
+                drop_in.original.get_or_insert_with(|| drop_in.text.clone());
+                &mut drop_in.text
+            });
+            *text = file::replace(text, spelling, value.map(|value| (key, value)));
+        }
     }
 
     /// Every setting with the layer that it comes from; a list has one line per item.

@@ -64,6 +64,10 @@ impl Installation {
     /// Stores the configuration file and the state. Each write is atomic, and the next start completes an interrupted sequence.
     pub fn save(&self) -> Result<()> {
         self.layout.claim()?;
+        self.sources
+            .unsaved_drop_ins(&self.config_file())
+            .iter()
+            .try_for_each(|(path, text)| layout::write_private(path, text.as_bytes()))?;
         // Follow a symlink: the operator may keep the file elsewhere.
         let file = self.config_file().canonicalize().unwrap_or_else(|_| self.config_file());
         layout::write_private(&file, self.sources.text.as_bytes())?;
@@ -175,11 +179,15 @@ fn config_file(layout: &Layout, sources: &Sources) -> PathBuf {
 pub fn desired_sources(layout: &Layout, named: Option<&Path>) -> Result<Sources> {
     let mut sources: Sources = layout::read_json(&layout.settings_file())?.unwrap_or_default();
     let is_stored = !sources.text.is_empty();
+    if named.is_some_and(|named| named != config_file(layout, &sources)) {
+        sources.drop_ins.clear();
+    }
     sources.path = named.map(Path::to_owned).or(sources.path);
     let path = config_file(layout, &sources);
-    match pki::files::read(&path)? {
+    sources.read_drop_ins(&path)?;
+    match config::read_text(&path)? {
         Some(text) if !text.trim().is_empty() => sources.text = text,
-        None if named.is_some() => bail!("--config {}: no such file", path.display()),
+        None if named.is_some() && sources.drop_ins.is_empty() => bail!("--config {}: no such file", path.display()),
         _ => {}
     }
     // Checked under its full path, for the error message.

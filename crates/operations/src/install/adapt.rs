@@ -34,6 +34,7 @@ pub fn to_host(cluster: &Cluster, layout: &Layout, existing: Option<&Installatio
     let mut files = Files(cluster.files.0.iter().map(|(path, file)| (moved(path), file.clone())).collect());
     keep_certificate_names(&mut node, &files)?;
     files.insert(node.config_file(), node.sources.text.clone());
+    node.sources.drop_ins.iter().for_each(|file| files.insert(file.path(&node.config_file()), file.text.clone()));
     Ok((node, files))
 }
 

@@ -19,10 +19,6 @@ impl Findings {
     pub fn add(&mut self, survey: &Survey, node: &Installation, flags: &Flags) {
         self.objects(survey);
         self.nodes(survey, node, flags);
-        let issuer = format!("https://kubernetes.default.svc.{}", node.config.service_dns_domain);
-        for other in flags.apiserver("service-account-issuer").filter(|other| *other != issuer) {
-            self.warnings.push(format!("service account tokens from the issuer {other} stop working: oxikube's issuer is {issuer}"));
-        }
         let addresses: Vec<String> = node.addresses().unwrap_or_default().iter().map(ToString::to_string).collect();
         for previous in flags.apiserver("advertise-address").filter(|previous| addresses.iter().all(|own| own != previous)) {
             self.warnings

@@ -14,12 +14,13 @@ const COMPONENTS: [(&str, &str); 3] =
 /// Flags, or prefixes ending in `-`, with which kubeadm connects components. oxikube does that itself.
 const WIRING: &str = "advertise-address authentication-kubeconfig authorization-kubeconfig client-ca-file cluster-cidr cluster-name \
     cluster-signing-cert-file cluster-signing-key-file etcd-cafile etcd-certfile etcd-keyfile etcd-servers kubeconfig kubelet-certificate-authority \
-    kubelet-client- leader-elect proxy-client- requestheader- root-ca-file secure-port service-account-issuer service-account-key-file \
+    kubelet-client- leader-elect proxy-client- requestheader- root-ca-file secure-port service-account-key-file \
     service-account-private-key-file service-account-signing-key-file service-cluster-ip-range tls-cert-file tls-private-key-file \
     use-service-account-credentials";
 /// What kubeadm and oxikube both do by default.
 const DEFAULTS: &str = "allocate-node-cidrs=true allow-privileged=true authorization-mode=Node,RBAC bind-address=127.0.0.1 \
-    controllers=*,bootstrapsigner,tokencleaner enable-admission-plugins=NodeRestriction enable-bootstrap-token-auth=true";
+    controllers=*,bootstrapsigner,tokencleaner enable-admission-plugins=NodeRestriction enable-bootstrap-token-auth=true \
+    service-account-issuer=https://kubernetes.default.svc.cluster.local";
 /// The files in `pki/` that oxikube uses in place of these flags.
 const FILES: [(&str, &str); 5] = [
     ("client-ca-file", "ca.crt"),

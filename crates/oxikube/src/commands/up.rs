@@ -16,7 +16,7 @@ use super::settings::Settings;
 #[derive(clap::Args)]
 #[command(after_help = "Settings are saved in the configuration file and apply to every later start. See: oxikube config show")]
 pub struct Options<const IS_JOIN: bool> {
-    /// Configuration file, remembered for later starts [default: config.yaml in --config-dir]
+    /// Configuration file, remembered for later starts [default: config.yaml and config.yaml.d in --config-dir]
     #[arg(long, value_name = "FILE", value_parser = super::absolute)]
     config: Option<PathBuf>,
     #[command(flatten)]

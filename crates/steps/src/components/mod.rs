@@ -76,7 +76,7 @@ impl Document {
 }
 
 const APISERVER_MANAGED: &str = "advertise-address client-ca-file data-dir etcd-servers kubelet-certificate-authority kubelet-client- \
-    proxy-client- requestheader- secure-port service-account-issuer service-account-key-file service-account-signing-key-file \
+    proxy-client- requestheader- secure-port service-account-key-file service-account-signing-key-file \
     service-cluster-ip-range tls-cert-file tls-private-key-file";
 
 fn apiserver_args(config: &Config) -> Result<apiserver::Options> {
@@ -122,7 +122,11 @@ pub fn apiserver(node: &Installation) -> Result<apiserver::Options> {
     options.auth.client_ca_file = pki("ca.crt");
     options.auth.service_account_key_file = pki("sa.pub").into_iter().collect();
     options.auth.service_account_signing_key_file = pki("sa.key");
-    options.auth.service_account_issuer = vec![format!("https://kubernetes.default.svc.{}", config.service_dns_domain)];
+    // The first issuer signs. Ours stays in the list, so that the tokens of running pods remain valid.
+    let issuer = format!("https://kubernetes.default.svc.{}", config.service_dns_domain);
+    if !options.auth.service_account_issuer.contains(&issuer) {
+        options.auth.service_account_issuer.push(issuer);
+    }
     options.auth.requestheader_client_ca_file = pki("front-proxy-ca.crt");
     options.auth.requestheader_allowed_names = vec!["front-proxy-client".into()];
     options.auth.requestheader_username_headers = vec!["X-Remote-User".into()];
