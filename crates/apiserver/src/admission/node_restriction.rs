@@ -7,7 +7,7 @@ use api::StatusError;
 use api::authentication::v1::TokenRequest;
 use api::certificates::v1::CertificateSigningRequest;
 use api::certificates::v1beta1::{PodCertificateRequest, PodCertificateRequestSpec};
-use api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, ServiceAccount, Volume};
 use api::resource::v1::ResourceSlice;
 use api::storage::v1::CSIDriver;
 use base::Boxed;
@@ -126,7 +126,21 @@ impl NodeRestriction {
         }
         let pod: Option<Arc<Pod>> = self.objects.get(Some(request.namespace), &spec.pod_name);
         let pod = pod.ok_or_else(|| StatusError::not_found("", "pods", &spec.pod_name))?;
-        certified(node, spec, &pod).map_err(|cause| forbid(request, cause))
+        certified(node, spec, &pod).map_err(|cause| forbid(request, cause))?;
+        // Signers copy these UIDs into the certificate without checking them.
+        let node_uid = self.objects.get::<Node>(None, node).and_then(|node| node.metadata.uid.clone());
+        let account = self.objects.get::<ServiceAccount>(Some(request.namespace), &spec.service_account_name);
+        let account_uid = account.and_then(|account| account.metadata.uid.clone());
+        for (kind, named, actual) in [("node", &spec.node_uid, node_uid), ("service account", &spec.service_account_uid, account_uid)] {
+            if actual.as_ref() != Some(named) {
+                let pod = &spec.pod_name;
+                return Err(forbid(
+                    request,
+                    format!("PodCertificateRequest for pod {pod:?} names {kind} UID {named:?}, which is not current"),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether the pod's volumes or their CSI drivers ask for tokens of this audience.
@@ -207,12 +221,26 @@ fn mirror_pod(node: &str, pod: &Pod) -> Result<(), String> {
         "clustertrustbundles"
     } else if !refs.claims.is_empty() {
         "persistentvolumeclaims"
-    } else if !refs.resource_claims.is_empty() {
+    } else if !refs.resource_claims.is_empty() || pod.spec.iter().any(|spec| spec.resource_claims.iter().flatten().next().is_some()) {
         "resourceclaims"
+    } else if let Some(what) = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).find_map(implicit_reference) {
+        what
     } else {
         return Ok(());
     };
     Err(format!("node {node:?} can not create pods that reference {what}"))
+}
+
+/// API objects that a volume depends on, beyond those in `PodRefs`.
+fn implicit_reference(volume: &Volume) -> Option<&'static str> {
+    let projections = || volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
+    let references = [
+        (volume.csi.is_some(), "csidrivers (via CSI volumes)"),
+        (volume.glusterfs.is_some(), "endpoints (via glusterFS volumes)"),
+        (projections().any(|source| source.service_account_token.is_some()), "serviceaccounts (via projected volumes)"),
+        (projections().any(|source| source.pod_certificate.is_some()), "podcertificates"),
+    ];
+    references.into_iter().find_map(|(is_present, what)| is_present.then_some(what))
 }
 
 fn pod_status(node: &str, request: &AdmissionRequest<'_>, is_bound: bool) -> Checked {

@@ -9,7 +9,6 @@ mod reconciler;
 mod registration;
 mod trust;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -96,7 +95,7 @@ pub struct Aggregation {
     files: Option<(PathBuf, PathBuf)>,
     identity: RwLock<Option<Arc<Identity>>>,
     /// By what other servers believe this one.
-    trust: BTreeMap<String, String>,
+    trust: crate::auth::AuthOptions,
     /// With the revision of the APIServices that they are made of.
     known: RwLock<(i64, Extensions)>,
     /// The APIResourceList that each server gave when it was last looked at, by APIService.
@@ -124,7 +123,7 @@ impl Aggregation {
             callouts,
             identity: RwLock::new(files.as_ref().map(identity).transpose()?),
             files,
-            trust: trust::data(&options.auth),
+            trust: options.auth.clone(),
             known: RwLock::default(),
             offers: Mutex::default(),
             losses: Family::default(),

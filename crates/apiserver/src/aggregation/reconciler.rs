@@ -43,7 +43,7 @@ pub async fn keep(client: Client, aggregation: Arc<Aggregation>) {
         for receiver in [&mut services, &mut definitions, &mut targets, &mut slices] {
             receiver.mark_unchanged();
         }
-        let published = super::trust::publish(&client, &aggregation.trust).await;
+        let published = super::trust::publish(&client, &super::trust::data(&aggregation.trust)).await;
         let is_published = published
             .inspect_err(
                 |error| tracing::debug!(%error, "cannot publish ConfigMap kube-system/extension-apiserver-authentication; retrying"),

@@ -15,9 +15,9 @@ use crate::auth::AuthOptions;
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "extension-apiserver-authentication";
 
-/// What the flags say. Files that cannot be read have stopped the server before.
+/// The flags and the current CA files. An unreadable or invalid file is left out, which keeps its published value.
 pub fn data(options: &AuthOptions) -> BTreeMap<String, String> {
-    let read = |path: &Path| pki::files::read_required(path).ok();
+    let read = |path: &Path| pki::files::read_required(path).ok().filter(|pem| pki::verify::ClientRoots::from_pem(pem).is_ok());
     let mut data = BTreeMap::new();
     data.extend(options.client_ca_file.as_deref().and_then(read).map(|pem| ("client-ca-file".to_owned(), pem)));
     let Some(pem) = options.requestheader_client_ca_file.as_deref().and_then(read) else { return data };
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn the_header_of_uids_is_told_where_there_is_one() {
         let authority = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(authority.path(), "pem").unwrap();
+        std::fs::write(authority.path(), pki::Authority::create("ca", base::clock::now()).unwrap().certificate_pem).unwrap();
         let mut options = AuthOptions { requestheader_client_ca_file: Some(authority.path().into()), ..AuthOptions::default() };
         options.requestheader_uid_headers.clear();
         assert_eq!(data(&options).get("requestheader-uid-headers"), None);

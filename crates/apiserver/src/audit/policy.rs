@@ -166,7 +166,7 @@ impl Rule {
 
 impl Resources {
     fn matches(&self, asked: &Attributes<'_>) -> bool {
-        if self.group != asked.group {
+        if self.group != "*" && self.group != asked.group {
             return false;
         }
         let is_named = self.resource_names.is_empty() || has(&self.resource_names, asked.name);

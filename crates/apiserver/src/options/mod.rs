@@ -165,6 +165,7 @@ pub struct Options {
 /// Features that change something here, beside those that switch APIs on.
 const ACTING: &[&str] = &[
     "AllowUnsafeMalformedObjectDeletion",
+    "AuthorizePodWebsocketUpgradeCreatePermission",
     "ConstrainedImpersonation",
     "DRAExtendedResource",
     "DRAWorkloadResourceClaims",
@@ -173,7 +174,9 @@ const ACTING: &[&str] = &[
     "NodeDeclaredFeatures",
     "PodTopologyLabelsAdmission",
     "ServiceAccountNodeAudienceRestriction",
+    "TokenRequestServiceAccountUIDValidation",
     "TopologyAwareWorkloadScheduling",
+    "UnauthenticatedHTTP2DOSMitigation",
     "WorkloadAwarePreemption",
     "WorkloadWithJob",
 ];

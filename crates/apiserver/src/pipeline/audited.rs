@@ -22,6 +22,7 @@ use crate::transport::body::Body;
 use crate::transport::held::Held;
 use crate::transport::query::Query;
 use crate::transport::response;
+use crate::transport::tls::GoAway;
 
 /// What a request is about, as far as its first line tells.
 pub struct Asked {
@@ -110,8 +111,13 @@ pub async fn identify(core: &Core, parts: &mut Parts, asked: &Asked, record: &Ar
 
 /// Also moves the request's connection out of the limit on unauthenticated connections.
 async fn authenticate(core: &Core, parts: &mut Parts) -> Result<Arc<UserInfo>, StatusError> {
-    let user = core.auth.authenticator.authenticate(parts).await?;
-    if let Some(connection) = parts.extensions.remove::<connections::Connection>().filter(|_| user.name != ANONYMOUS) {
+    let user = core.auth.authenticator.authenticate(parts).await;
+    let is_authenticated = user.as_ref().is_ok_and(|user| user.name != ANONYMOUS);
+    if !is_authenticated && let Some(GoAway(connection)) = parts.extensions.get::<GoAway>() {
+        connection.cancel();
+    }
+    let user = user?;
+    if let Some(connection) = parts.extensions.remove::<connections::Connection>().filter(|_| is_authenticated) {
         connection.authenticated_as(&user.name);
     }
     Ok(user)

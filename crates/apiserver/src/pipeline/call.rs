@@ -109,7 +109,10 @@ impl Call {
 }
 
 pub fn attributes<'a>(path: &'a Path, verb: &'a str, user: &'a UserInfo, raw: &'a str, query: &'a Query) -> Attributes<'a> {
-    let field_selector = query.get("fieldSelector").unwrap_or_default();
+    // Other requests ignore selectors, so an authorizer must not take one for a restriction.
+    let selects = path.name.is_none() && matches!(verb, "list" | "watch" | "deletecollection");
+    let selector = |name: &str| query.get(name).filter(|_| selects).unwrap_or_default();
+    let field_selector = selector("fieldSelector");
     let mut name = path.name.as_deref().unwrap_or_default();
     let mut namespace = path.namespace.as_deref().unwrap_or_default();
     if path.resource == "namespaces" && path.group.is_empty() {
@@ -130,7 +133,7 @@ pub fn attributes<'a>(path: &'a Path, verb: &'a str, user: &'a UserInfo, raw: &'
         name,
         path: raw,
         field_selector,
-        label_selector: query.get("labelSelector").unwrap_or_default(),
+        label_selector: selector("labelSelector"),
     }
 }
 

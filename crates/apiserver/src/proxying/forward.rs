@@ -81,6 +81,10 @@ impl Ours {
 
 /// The answer of a backend for the client; where both change the protocol, their connections are joined.
 pub fn passed_on(tasks: &base::Tasks, ours: Option<Ours>, mut response: Response<Incoming>) -> Result<Response<Body>, StatusError> {
+    // A client would follow a node's redirect with its own credentials, and run its command in a pod of the node's choice (CVE-2020-8559).
+    if ours.is_some() && response.status().is_redirection() {
+        return Ok(crate::transport::response::text(502, format!("invalid upgrade response: status code {}", response.status().as_u16())));
+    }
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         clean(response.headers_mut(), false);
         let (parts, body) = response.into_parts();

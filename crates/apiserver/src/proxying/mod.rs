@@ -32,6 +32,9 @@ use crate::transport::query::Query;
 use crate::transport::websocket::{self, Message};
 
 pub async fn connect(call: &mut Call, request: Request<RequestBody>) -> Result<Response<Body>, StatusError> {
+    if matches!(call.subresource(), "exec" | "attach" | "portforward") {
+        authorize_stream(call).await?;
+    }
     if call.subresource() != "log" {
         admit(call).await?;
     }
@@ -41,6 +44,14 @@ pub async fn connect(call: &mut Call, request: Request<RequestBody>) -> Result<R
         "log" => log(call, request).await,
         _ => streams(call, request).await,
     }
+}
+
+/// A WebSocket handshake is a GET, so without this check read access would be enough to run commands in a container.
+async fn authorize_stream(call: &Call) -> Result<(), StatusError> {
+    if call.verb == "create" || !call.core.options.has_feature("AuthorizePodWebsocketUpgradeCreatePermission") {
+        return Ok(());
+    }
+    call.authorize_also("create").await
 }
 
 /// Admission may change the options of a stream: then they are what the query says from now on.

@@ -1,5 +1,7 @@
 //! `proxy` of pods, services and nodes: any HTTP request to a port inside the cluster.
 
+use std::net::IpAddr;
+
 use api::core::v1::{Node, Pod};
 use api::{Reason, StatusError};
 use http::header::{HOST, HeaderValue, LOCATION};
@@ -10,6 +12,7 @@ use super::endpoints::{self, is_allowed};
 use super::forward;
 use super::through::{Through, forwarded};
 use crate::auth::PeerAddress;
+use crate::effects::bootstrap::advertised;
 use crate::pipeline::Call;
 use crate::transport::body::{Body, RequestBody};
 
@@ -22,7 +25,7 @@ pub async fn serve(call: &Call, mut request: Request<RequestBody>) -> Result<Res
     let target = match call.info().resource {
         "pods" => pod(call, &wanted).await?,
         "services" => service(call, &wanted).await?,
-        _ => node(call, &wanted).await?,
+        _ => node(call, &wanted, is_upgrade).await?,
     };
     let path = if call.path.rest.is_empty() { "/" } else { call.path.rest.as_str() };
     let uri = call.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
@@ -112,22 +115,31 @@ async fn service(call: &Call, wanted: &Wanted) -> Result<Target, StatusError> {
 }
 
 /// The kubelet, or another port of the node.
-async fn node(call: &Call, wanted: &Wanted) -> Result<Target, StatusError> {
+async fn node(call: &Call, wanted: &Wanted, is_upgrade: bool) -> Result<Target, StatusError> {
     let node: Node = call.core.objects.read(None, &wanted.name).await?.ok_or_else(|| call.not_found(&wanted.name))?;
     let kubelet = call.core.kubelets.target(&node)?;
-    match wanted.number() {
-        None if wanted.port.is_empty() => Ok(kubelet),
-        Some(port) if port == kubelet.port => Ok(kubelet),
-        Some(port) => {
-            let found = tokio::net::lookup_host((kubelet.host.as_str(), port)).await;
-            let found = found.map_err(|cause| StatusError::bad_request(format!("the node's address {:?}: {cause}", kubelet.host)))?;
-            let found: Vec<String> = found.map(|address| address.ip().to_string()).collect();
-            found.iter().try_for_each(|ip| check_address(ip))?;
-            let ip = found.into_iter().next().ok_or_else(|| StatusError::bad_request("address not allowed"))?;
-            Ok(target(call, ip, port, wanted.is_https))
-        }
-        None => Err(StatusError::bad_request(format!("{:?} is not a port number", wanted.port))),
+    let port = if wanted.port.is_empty() { Some(kubelet.port) } else { wanted.number() };
+    let port = port.ok_or_else(|| StatusError::bad_request(format!("{:?} is not a port number", wanted.port)))?;
+    if port != kubelet.port {
+        let ip = resolve(&kubelet.host, is_allowed).await?;
+        return Ok(target(call, ip.to_string(), port, wanted.is_https));
     }
+    // A kubelet upgrades only exec, attach and port-forward, and sees our credentials instead of the caller's.
+    if is_upgrade {
+        super::authorize_stream(call).await?;
+    }
+    // On a host without a routable address, the API server and its kubelet share a local one.
+    let is_ours = |ip: IpAddr| advertised(&call.core.options).map_or(ip.is_loopback(), |own| own == ip);
+    resolve(&kubelet.host, |ip| is_allowed(ip) || is_ours(ip)).await?;
+    Ok(kubelet)
+}
+
+/// The host's first address, provided that all of them are allowed.
+async fn resolve(host: &str, allows: impl Fn(IpAddr) -> bool) -> Result<IpAddr, StatusError> {
+    let found = tokio::net::lookup_host((host, 0)).await;
+    let found = found.map_err(|cause| StatusError::bad_request(format!("the node's address {host:?}: {cause}")))?;
+    let found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
+    found.first().copied().filter(|_| found.iter().all(|ip| allows(*ip))).ok_or_else(|| StatusError::bad_request("address not allowed"))
 }
 
 #[cfg(test)]

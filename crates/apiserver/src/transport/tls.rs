@@ -42,6 +42,11 @@ pub enum TlsError {
     Certificate(#[from] pki::Error),
 }
 
+/// A request extension that ends its HTTP/2 connection after the requests in flight. Used on unauthenticated clients, for which opening and
+/// resetting streams would otherwise be a cheap way to load the server (CVE-2023-44487).
+#[derive(Clone)]
+pub struct GoAway(pub tokio_util::sync::CancellationToken);
+
 /// The serving certificate, and the configuration around it.
 #[derive(Clone)]
 pub struct ServerTls {
@@ -104,12 +109,16 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
     // Cancelled when the client is to connect anew.
     let (leaves, chance) = (core.stop.child_token(), core.options.connections.goaway_chance);
     let leave = leaves.clone();
+    let limits_unauthenticated = is_h2 && core.options.has_feature("UnauthenticatedHTTP2DOSMitigation");
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         if let Some(certificates) = &certificates {
             request.extensions_mut().insert(certificates.clone());
         }
         request.extensions_mut().insert(PeerAddress(peer));
         request.extensions_mut().insert(slot.clone());
+        if limits_unauthenticated {
+            request.extensions_mut().insert(GoAway(leave.clone()));
+        }
         let (core, active) = (served.clone(), slot.activate());
         let is_head = request.method() == http::Method::HEAD;
         if chance > 0.0 && rand::random_bool(chance) {

@@ -102,6 +102,8 @@ async fn requests_go_on_in_the_callers_name() {
     other.tls_cert_file = write(&theirs, "tls.crt", &own);
     other.tls_private_key_file = write(&theirs, "tls.key", &own_key.to_string());
     other.auth.requestheader_client_ca_file = write(&theirs, "proxy-ca.crt", &proxies.certificate_pem);
+    other.auth.requestheader_group_headers = vec!["X-Remote-Group".into(), "X-Teams".into()];
+    let front_proxy = other.auth.clone();
     let tasks = base::Tasks::new();
     let other = ApiServer::new(other, Arc::new(Engine::in_memory(EngineOptions::default(), &tasks))).unwrap();
     let port = other.serve(&tasks).await.unwrap().port();
@@ -112,6 +114,8 @@ async fn requests_go_on_in_the_callers_name() {
     }
 
     let mut options = options(folder.path());
+    options.auth.requestheader_client_ca_file = front_proxy.requestheader_client_ca_file;
+    options.auth.requestheader_group_headers = front_proxy.requestheader_group_headers;
     options.service_cluster_ip_range = "127.78.0.0/16".into();
     options.proxy_client_cert_file = write(folder.path(), "proxy.crt", &certificate);
     options.proxy_client_key_file = write(folder.path(), "proxy.key", &key.to_pem());
@@ -155,6 +159,12 @@ async fn requests_go_on_in_the_callers_name() {
     server.make("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", binding).await;
     let (code, refused) = server.ask_as(InProcessUser::new("jo", &[]), Method::GET, WIDGETS, "application/json", Value::Null).await;
     assert!(code == 403 && refused["message"].as_str().unwrap().contains(r#"User "jo" cannot list resource "widgets""#), "{refused}");
+    // Identity headers from the client are not forwarded, whatever their configured names.
+    server.ask(Method::GET, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", Value::Null).await;
+    for header in ["x-remote-group", "x-teams"] {
+        let request = Request::get(WIDGETS).header(header, "system:masters").extension(InProcessUser::new("jo", &[]));
+        assert_eq!(server.service.clone().oneshot(request.body(Full::new(Bytes::new())).unwrap()).await.unwrap().status(), 403, "{header}");
+    }
 
     let (_, groups) = server.ask(Method::GET, "/apis", Value::Null).await;
     assert!(groups["groups"].as_array().unwrap().iter().any(|group| group["name"] == "example.com"), "{groups}");
@@ -187,4 +197,27 @@ async fn requests_go_on_in_the_callers_name() {
     );
     assert_eq!((freshness().await, server.ask(Method::GET, WIDGETS, Value::Null).await.0), (json!("Stale"), 503));
     assert_eq!(server.ask(Method::GET, "/api/v1/pods", Value::Null).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redirects_are_not_forwarded() {
+    let answer: Arc<testkit::answers::Answer> =
+        Arc::new(|path, _| if path.contains("widgets") { (302, json!("/elsewhere")) } else { (200, json!({"resources": []})) });
+    let other = testkit::answers::Server::start(format!("{ADDRESS}:0").parse().unwrap(), &[], answer).await.unwrap();
+    let port = other.address.port();
+    let server = crate::server::start(|options| options.service_cluster_ip_range = "127.78.0.0/16".into()).await;
+    server
+        .make(
+            "/api/v1/namespaces/default/services",
+            json!({"metadata": {"name": "ext"}, "spec": {"clusterIP": ADDRESS, "ports": [{"port": port}]}}),
+        )
+        .await;
+    // Only the cluster IP is dialed.
+    let slice = json!({"metadata": {"name": "ext", "labels": {"kubernetes.io/service-name": "ext"}}, "addressType": "IPv4",
+        "endpoints": [{"addresses": ["192.0.2.1"]}], "ports": [{"name": "", "port": port}]});
+    server.make("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", slice).await;
+    let spec = json!({"group": "example.com", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 15,
+        "insecureSkipTLSVerify": true, "service": {"namespace": "default", "name": "ext", "port": port}});
+    server.make(SERVICES, json!({"metadata": {"name": "v1.example.com"}, "spec": spec})).await;
+    crate::server::until("the redirect is refused", async || server.page(WIDGETS).await.0 == 502).await;
 }

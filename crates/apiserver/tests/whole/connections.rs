@@ -178,3 +178,17 @@ async fn head_over_http2_has_a_length_and_no_body() {
         assert_eq!(response.collect().await.unwrap().to_bytes(), "");
     }
 }
+
+#[tokio::test]
+async fn unauthenticated_http2_connections_are_closed() {
+    let front = listen(|options| (options.auth.anonymous_auth, options.auth.authorization_mode) = (true, vec!["RBAC".into()])).await;
+    for (credentials, code) in [("", 200), ("Bearer wrong", 401)] {
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), front.connect("h2").await).await.unwrap();
+        let connection = tokio::spawn(connection);
+        let request = Request::get(format!("https://{}/version", front.address)).header("authorization", credentials);
+        let response = sender.send_request(request.body(Full::<Bytes>::default()).unwrap()).await.unwrap();
+        assert_eq!(response.status(), code);
+        response.into_body().collect().await.unwrap();
+        until("the server closes the connection", async || connection.is_finished()).await;
+    }
+}

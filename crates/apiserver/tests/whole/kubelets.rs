@@ -52,6 +52,9 @@ async fn kubelet(mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>
     if path.contains("/bad") {
         return Ok(Response::builder().status(400).body(Full::from("container \"bad\" is waiting to start: ContainerCreating")).unwrap());
     }
+    if path.contains("command=redirect") {
+        return Ok(Response::builder().status(302).header("location", "/exec/default/other/c").body(Full::default()).unwrap());
+    }
     if path.starts_with("/ui") {
         return Ok(page(&request));
     }
@@ -319,4 +322,22 @@ async fn the_python_client_works() {
     let expected =
         ["PoolList {'size': 1}", "{'replicas': 2}", "422 Invalid value: too large", "MODIFIED {'size': 2}", "DELETED {'size': 2}"];
     assert_eq!(run("custom_objects.py").await.lines().collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn the_node_proxy_refuses_a_kubelet_on_the_servers_loopback() {
+    let setup = setup_with(|options| options.advertise_address = Some([192, 0, 2, 1].into())).await;
+    let (code, body) = setup.get("/api/v1/nodes/n/proxy/healthz").await;
+    assert!(code == 400 && body.contains("address not allowed"), "{body}");
+}
+
+#[tokio::test]
+async fn a_failed_upgrade_is_neither_joined_nor_redirected() {
+    let setup = setup().await;
+    for (query, code) in [("container=bad&command=ls", 400), ("container=c&command=redirect", 502)] {
+        let request = Request::post(format!("{POD}/exec?{query}&stdout=true")).header("host", "x");
+        let response =
+            setup.send(request.header("connection", "Upgrade").header("upgrade", "SPDY/3.1").body(Full::default()).unwrap()).await;
+        assert_eq!((response.status().as_u16(), response.headers().get("location")), (code, None));
+    }
 }

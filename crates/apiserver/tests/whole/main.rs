@@ -16,6 +16,7 @@ mod fairness;
 mod flags;
 mod formats;
 mod grpc;
+mod hardening;
 mod issuers;
 mod key_rotation;
 mod kms;

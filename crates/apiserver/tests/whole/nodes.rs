@@ -47,7 +47,7 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("get", "podcertificaterequests", "only if it does not exist: the kubelet requests again after a 404"),
 ];
 
-struct User<'s>(&'s Running, InProcessUser);
+pub struct User<'s>(pub &'s Running, pub InProcessUser);
 
 impl User<'_> {
     async fn open(&self, method: &str, path: &str, body: &Value) -> Response<apiserver::Body> {
@@ -64,27 +64,27 @@ impl User<'_> {
     }
 
     /// An empty `refusal` expects success.
-    async fn check(&self, method: &str, path: &str, body: Value, refusal: &str) {
+    pub async fn check(&self, method: &str, path: &str, body: Value, refusal: &str) {
         let message = self.send(method, path, &body).await.err().unwrap_or_default();
         assert!(message.contains(refusal) && message.is_empty() == refusal.is_empty(), "{method} {path} {body}: {message:?}");
         // A consistent list waits for the cache that authorization reads.
         self.0.page(NODES).await;
     }
 
-    async fn get(&self, path: &str) -> Value {
+    pub async fn get(&self, path: &str) -> Value {
         self.send("GET", path, &Value::Null).await.unwrap()
     }
 }
 
-fn admin(server: &Running) -> User<'_> {
+pub fn admin(server: &Running) -> User<'_> {
     User(server, InProcessUser::new("root", &["system:masters"]))
 }
 
-fn node<'s>(server: &'s Running, name: &str) -> User<'s> {
+pub fn node<'s>(server: &'s Running, name: &str) -> User<'s> {
     User(server, InProcessUser::new(format!("system:node:{name}"), &["system:nodes"]))
 }
 
-fn merged(mut object: Value, change: Value) -> Value {
+pub fn merged(mut object: Value, change: Value) -> Value {
     json_patch::merge(&mut object, &change);
     object
 }

@@ -1,16 +1,21 @@
 //! Users that an authenticating proxy names in headers; believed only beside the proxy's own client certificate
 //! (apiserver/pkg/authentication/request/headerrequest).
 
+use std::sync::Arc;
+
 use base::clock;
 use http::HeaderMap;
+use parking_lot::RwLock;
 use pki::verify::ClientRoots;
 
 use crate::auth::identity::mark_authenticated;
 use crate::auth::{AuthError, AuthOptions, PeerCertificates, UserInfo};
+use crate::options::file::Living;
 use crate::transport::query::decode;
 
 pub struct FrontProxy {
-    roots: ClientRoots,
+    file: Living,
+    roots: RwLock<ClientRoots>,
     allowed_names: Vec<String>,
     user_headers: Vec<String>,
     group_headers: Vec<String>,
@@ -21,10 +26,12 @@ pub struct FrontProxy {
 impl FrontProxy {
     pub fn new(options: &AuthOptions) -> Result<Option<Self>, AuthError> {
         let Some(path) = options.requestheader_client_ca_file.as_deref() else { return Ok(None) };
-        let roots = pki::files::read_required(path).and_then(|pem| ClientRoots::from_pem(&pem).map_err(|e| e.in_file(path)));
+        let file = Living::read("--requestheader-client-ca-file", path).map_err(AuthError)?;
+        let roots = ClientRoots::from_pem(&file.text).map_err(|error| AuthError(file.wrong(&error.to_string())))?;
         let or = |given: &[String], usual: &str| if given.is_empty() { vec![usual.to_owned()] } else { given.to_vec() };
         Ok(Some(Self {
-            roots: roots.map_err(|e| AuthError(format!("--requestheader-client-ca-file: {e}")))?,
+            file,
+            roots: RwLock::new(roots),
             allowed_names: options.requestheader_allowed_names.clone(),
             user_headers: or(&options.requestheader_username_headers, "X-Remote-User"),
             group_headers: or(&options.requestheader_group_headers, "X-Remote-Group"),
@@ -36,9 +43,32 @@ impl FrontProxy {
         }))
     }
 
+    /// Reloads the CA file whenever it changes.
+    pub fn start(self: &Arc<Self>, tasks: &base::Tasks) {
+        let (proxy, mut file) = (self.clone(), self.file.clone());
+        tasks.spawn("apiserver-requestheader-ca", async move {
+            loop {
+                file.changed().await;
+                file.told(ClientRoots::from_pem(&file.text).map(|roots| *proxy.roots.write() = roots).map_err(|error| error.to_string()));
+            }
+        });
+    }
+
+    /// Aggregated API servers trust these headers on the requests that we forward, so a client's own must not survive authentication.
+    pub fn remove_headers(&self, headers: &mut HeaderMap) {
+        let is_identity = |name: &str| {
+            self.user_headers.iter().chain(&self.group_headers).chain(&self.uid_headers).any(|header| header.eq_ignore_ascii_case(name))
+                || self.extra_prefixes.iter().any(|prefix| !prefix.is_empty() && name.starts_with(prefix.as_str()))
+        };
+        let names: Vec<_> = headers.keys().filter(|name| is_identity(name.as_str())).cloned().collect();
+        for name in names {
+            headers.remove(name);
+        }
+    }
+
     pub fn user(&self, peer: &PeerCertificates, headers: &HeaderMap) -> Option<UserInfo> {
         let name = self.user_headers.iter().find_map(|h| text(headers.get(h.as_str())?)).filter(|name| !name.is_empty())?;
-        let certificate = self.roots.verify(&peer.0, clock::now()).ok()?;
+        let certificate = self.roots.read().verify(&peer.0, clock::now()).ok()?;
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&certificate.common_name) {
             return None;
         }
@@ -63,8 +93,6 @@ fn text(value: &http::HeaderValue) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]

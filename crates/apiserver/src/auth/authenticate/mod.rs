@@ -41,7 +41,7 @@ type NameAndGroups = (String, Vec<String>);
 
 /// Everything that makes users of requests.
 pub struct Chain {
-    front_proxy: Option<FrontProxy>,
+    front_proxy: Option<Arc<FrontProxy>>,
     certificates: Option<Arc<Certificates>>,
     tokens: Arc<Tokens>,
     anonymous: Option<Arc<UserInfo>>,
@@ -63,7 +63,7 @@ impl Chain {
         let nobody = UserInfo { name: ANONYMOUS.into(), groups: vec![UNAUTHENTICATED.into()], ..UserInfo::default() };
         let certificates = options.client_ca_file.as_deref().map(|file| Certificates::new(file, certificates_left.clone())).transpose()?;
         Ok(Self {
-            front_proxy: FrontProxy::new(options)?,
+            front_proxy: FrontProxy::new(options)?.map(Arc::new),
             certificates: certificates.map(Arc::new),
             tokens,
             anonymous: anonymous.then(|| Arc::new(nobody)),
@@ -76,6 +76,9 @@ impl Chain {
     pub fn start(&self, tasks: &base::Tasks) {
         if let Some(certificates) = &self.certificates {
             certificates.start(tasks);
+        }
+        if let Some(proxy) = &self.front_proxy {
+            proxy.start(tasks);
         }
     }
 
@@ -132,7 +135,13 @@ impl Chain {
 
 impl Authenticator for Chain {
     fn authenticate<'a>(&'a self, parts: &'a mut Parts) -> Boxed<'a, Result<Arc<UserInfo>, StatusError>> {
-        Box::pin(async move { self.identify(parts).await })
+        Box::pin(async move {
+            let user = self.identify(parts).await;
+            if let Some(proxy) = &self.front_proxy {
+                proxy.remove_headers(&mut parts.headers);
+            }
+            user
+        })
     }
 
     fn impersonate<'a>(&'a self, parts: &'a Parts, asked: &'a Attributes<'_>) -> Boxed<'a, Result<Option<Other>, StatusError>> {

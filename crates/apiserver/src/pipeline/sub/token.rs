@@ -24,10 +24,26 @@ pub async fn create(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
         errors.invalid(&api::Path::new("metadata").child("name"), other, "must match the service account name if specified");
         options::tolerate(call, &errors);
     }
+    check_uid(call, account, &request)?;
+    request.metadata.uid.clone_from(&account.metadata.uid);
     request.metadata.name = Some(name.clone());
     request.spec.get_or_insert_default().expiration_seconds.get_or_insert(TOKEN_SECONDS);
     let mut request = stages::admit_body(call, Step::new(Operation::Create, &name, call.is_dry_run()?), request).await?;
     call.core.auth.tokens.issue(account, &mut request).await?;
     request.metadata.creation_timestamp = Some(write::now());
     super::reply(call, 201, &request)
+}
+
+/// A caller that names a UID must not get a token for a recreated account of the same name.
+fn check_uid(call: &Call, account: &ServiceAccount, request: &TokenRequest) -> Result<(), StatusError> {
+    let [wanted, actual] = [&request.metadata, &account.metadata].map(|metadata| metadata.uid.as_deref().unwrap_or_default());
+    if wanted.is_empty() || wanted == actual {
+        return Ok(());
+    }
+    let cause = format!("the UID in the token request ({wanted}) does not match the UID of the service account ({actual})");
+    if call.core.options.has_feature("TokenRequestServiceAccountUIDValidation") {
+        return Err(StatusError::conflict("authentication.k8s.io", "TokenRequest", call.name(), &cause));
+    }
+    call.record.warn([cause]);
+    Ok(())
 }
