@@ -28,6 +28,11 @@ impl Bridge {
             Some(link) => link,
             None => self.create(net)?,
         };
+        // Otherwise a pod could advertise itself as the host's IPv6 router, also in an IPv4 cluster (CVE-2020-10749).
+        let accept_ra = format!("net/ipv6/conf/{}/accept_ra", self.name.replace('.', "/"));
+        if net.sysctl(&accept_ra)?.is_some() {
+            net.set_sysctl(&accept_ra, "0")?;
+        }
         if !link.up {
             net.apply(&Change::SetUp { name: self.name.clone() })?;
         }
