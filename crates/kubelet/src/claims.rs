@@ -3,6 +3,7 @@
 
 mod drivers;
 mod health;
+mod recovery;
 pub mod slices;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -69,6 +70,8 @@ pub struct Claims {
     pub drivers: drivers::Drivers,
     /// By pod UID: the claims that drivers may have prepared, and must therefore unprepare.
     prepared: Mutex<HashMap<String, Vec<Prepared>>>,
+    /// Pods whose checkpoint is unreadable, by UID. `prepared` may have their claims, but not their devices.
+    damaged: Mutex<HashMap<String, crate::files::Damaged>>,
     /// The pods for which every driver reported success. Not checkpointed, because devices do not stay prepared across a reboot.
     confirmed: Mutex<HashSet<String>>,
     /// By claim UID: one pod must not unprepare a shared claim while another prepares it.
@@ -77,15 +80,12 @@ pub struct Claims {
 
 impl Claims {
     /// Finds what the pods of an earlier kubelet have.
-    pub fn load(root: &Path) -> Self {
-        let pods = std::fs::read_dir(paths::pods(root)).into_iter().flatten().filter_map(Result::ok);
-        let prepared = pods.filter_map(|entry| {
-            let prepared = serde_json::from_slice(&std::fs::read(entry.path().join(FILE)).ok()?).ok()?;
-            Some((entry.file_name().to_string_lossy().into_owned(), prepared))
-        });
+    pub fn load(root: &Path, pod_uids: &[String]) -> Self {
+        let (prepared, damaged) = crate::files::restore_pods(root, pod_uids, FILE);
         Self {
             drivers: drivers::Drivers::default(),
-            prepared: Mutex::new(prepared.collect()),
+            prepared: Mutex::new(prepared),
+            damaged: Mutex::new(damaged),
             confirmed: Mutex::default(),
             locks: NamedLocks::default(),
         }
@@ -103,7 +103,7 @@ impl Claims {
 
     /// Whether drivers may still hold devices for the pod.
     pub fn needs_unprepare(&self, pod_uid: &str) -> bool {
-        self.prepared.lock().contains_key(pod_uid)
+        self.is_damaged(pod_uid) || self.prepared.lock().contains_key(pod_uid)
     }
 
     /// After a force deletion, a recreated claim can be allocated the devices that its predecessor still uses.
@@ -171,7 +171,9 @@ fn wanted(pod: &Pod) -> Result<Vec<Prepared>, String> {
 /// Has all devices of the pod's claims made ready; called again it does nothing more.
 /// A running sandbox proves that the previous kubelet completed the pod's checkpoint.
 pub async fn prepare(context: &Context, pod: &Pod, has_sandbox: bool) -> Result<(), String> {
-    let is_adopted = has_sandbox && context.claims.prepared.lock().contains_key(uid(pod));
+    recovery::recover(context, pod).await?;
+    let is_damaged = context.claims.is_damaged(uid(pod));
+    let is_adopted = has_sandbox && !is_damaged && context.claims.prepared.lock().contains_key(uid(pod));
     if is_adopted || context.claims.confirmed.lock().contains(uid(pod)) {
         return Ok(());
     }
@@ -194,12 +196,15 @@ pub async fn prepare(context: &Context, pod: &Pod, has_sandbox: bool) -> Result<
     by_driver.keys().try_for_each(|driver| context.claims.drivers.get(driver)?.check_connected())?;
     let _held = context.claims.lock(&prepared).await;
     let _shield = context.shields.raise(uid(pod)).await;
-    // First the file: what is half done must be undone too.
-    save(context, pod, &prepared).await?;
+    // First the file: what is half done must be undone too. A damaged one stays, or a restart would adopt a checkpoint without devices.
+    if !is_damaged {
+        save(context, pod, &prepared).await?;
+    }
     for (driver, places) in by_driver {
         prepare_with(context, &driver, places, &mut prepared).await?;
     }
     save(context, pod, &prepared).await?;
+    context.claims.damaged.lock().remove(uid(pod));
     context.claims.confirmed.lock().insert(uid(pod).to_owned());
     Ok(())
 }
@@ -295,7 +300,10 @@ pub fn told(context: &Context, pod: &Pod, container: &Container) -> Vec<DynamicR
 }
 
 /// Nothing of the pod runs any more: its devices are put away, but for those that another pod of the node uses too.
-pub async fn unprepare(context: &Context, pod_uid: &str) -> Result<(), String> {
+pub async fn unprepare(context: &Context, pod: &Pod) -> Result<(), String> {
+    recovery::recover(context, pod).await?;
+    context.claims.check_recovered().map_err(|damaged| format!("{damaged}; that pod may share a claim with this one"))?;
+    let pod_uid = uid(pod);
     let path = paths::pod(&context.settings.root_dir, pod_uid).join(FILE);
     let Some(prepared) = context.claims.prepared.lock().get(pod_uid).cloned() else { return Ok(()) };
     let _held = context.claims.lock(&prepared).await;
@@ -315,6 +323,7 @@ pub async fn unprepare(context: &Context, pod_uid: &str) -> Result<(), String> {
             }
         }
     }
+    context.claims.damaged.lock().remove(pod_uid);
     context.claims.prepared.lock().remove(pod_uid);
     match run_blocking(move || std::fs::remove_file(path)).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.to_string()),
@@ -376,7 +385,7 @@ mod tests {
 
     #[test]
     fn a_recreated_claim_waits_for_its_predecessor() {
-        let claims = Claims::load(tempfile::tempdir().unwrap().path());
+        let claims = Claims::load(tempfile::tempdir().unwrap().path(), &[]);
         let claim = |uid: &str| Prepared { claim: "gpu".into(), uid: uid.into(), ..Prepared::default() };
         claims.prepared.lock().insert("deleted".into(), vec![claim("old")]);
         assert!(claims.check_predecessor("pod", &claim("old")).is_ok());

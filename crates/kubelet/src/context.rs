@@ -44,6 +44,7 @@ pub struct Context {
     pub cgroups: Cgroups,
     pub pleg: Arc<Pleg>,
     pub images: Images,
+    pub image_access: crate::image_access::ImageAccess,
     pub objects: Objects,
     pub tokens: Tokens,
     pub certificates: Certificates,

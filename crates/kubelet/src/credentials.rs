@@ -20,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::Instant;
 
+use crate::image_access::Grant;
 use crate::objects::Objects;
 use crate::pod::keyring::{Keyring, Login, covers, repository};
 use crate::pod::{described, namespace, spec};
@@ -197,7 +198,10 @@ impl Plugin {
             other => return Err(self.wrong(&format!("it did not return a valid cacheKeyType: {other:?}"))),
         };
         let logins = response.auth.unwrap_or_default().into_iter();
-        let logins = Arc::new(logins.map(|(place, Auth { username, password })| (place, Login { username, password })).collect::<Logins>());
+        let source = || if account.uid.is_empty() { Grant::Node } else { Grant::ServiceAccount(account.uid.clone()) };
+        let logins = Arc::new(
+            logins.map(|(place, Auth { username, password })| (place, Login { username, password, source: source() })).collect::<Logins>(),
+        );
         let life = response.cache_duration.or(self.provider.default_cache_duration).unwrap_or_default();
         if !life.is_zero() {
             self.kept.lock().insert(self.key(place, account), (logins.clone(), base::clock::monotonic() + life));

@@ -69,8 +69,15 @@ pub async fn kept_by(context: &Context, pod: &Pod) -> u64 {
     // Its other volumes are small or elsewhere, and looking at one whose server is away does not return.
     let own = crate::paths::volume(&context.settings.root_dir, uid(pod), "kubernetes.io/empty-dir", "");
     let folders = [own, log_directory(&context.settings.config.pod_logs_dir, pod)];
-    let count = move || folders.iter().map(|folder| size_of(folder)).sum();
+    let (root, pod_uid) = (context.settings.root_dir.clone(), uid(pod).to_owned());
+    let count = move || folders.iter().map(|folder| size_of(folder)).sum::<u64>() + mounted_files(&root, &pod_uid);
     run_blocking(count).await
+}
+
+/// The size of the pod's `/etc/hosts` and termination logs. Containers can write to them, outside their own layers (CVE-2020-8557).
+pub fn mounted_files(root: &Path, pod_uid: &str) -> u64 {
+    let hosts = std::fs::metadata(crate::paths::etc_hosts(root, pod_uid)).map_or(0, |file| file.blocks() * 512);
+    hosts + size_of(&crate::paths::container(root, pod_uid, ""))
 }
 
 /// What a folder takes of its file system; mounts below it are left out, and one that is not there takes nothing.

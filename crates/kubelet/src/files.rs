@@ -2,6 +2,7 @@
 //!
 //! Volumes are world-accessible so that containers can run as any user. Only their parent directories keep local users out.
 
+use std::collections::HashMap;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -57,6 +58,51 @@ pub fn checkpoint(path: &Path, content: &[u8]) -> io::Result<()> {
         return Ok(());
     }
     pki::files::write(path, content, STATE_MODE).map_err(io::Error::other)
+}
+
+/// A state file that exists but cannot be used.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("cannot read checkpoint {}: {cause}", path.display())]
+pub struct Damaged {
+    path: std::path::PathBuf,
+    cause: String,
+}
+
+/// Reads a JSON state file, and logs a failure. Only a missing file is `None`.
+pub fn restore<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, Damaged> {
+    match std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        Ok(state) => Ok(Some(state)),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        Err(error) => {
+            let damaged = Damaged { path: path.to_owned(), cause: error.to_string() };
+            tracing::error!("{damaged}");
+            Err(damaged)
+        }
+    }
+}
+
+/// The UIDs of the pods that have a directory.
+pub fn pod_uids(root: &Path) -> io::Result<Vec<String>> {
+    match std::fs::read_dir(crate::paths::pods(root)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect(),
+    }
+}
+
+/// The state file `name` of each of these pods, by UID: the intact ones and the damaged ones.
+pub fn restore_pods<T: serde::de::DeserializeOwned>(
+    root: &Path,
+    uids: &[String],
+    name: &str,
+) -> (HashMap<String, T>, HashMap<String, Damaged>) {
+    let (mut intact, mut damaged) = (HashMap::new(), HashMap::new());
+    for uid in uids {
+        match restore(&crate::paths::pod(root, uid).join(name)) {
+            Ok(state) => intact.extend(state.map(|state| (uid.clone(), state))),
+            Err(error) => _ = damaged.insert(uid.clone(), error),
+        }
+    }
+    (intact, damaged)
 }
 
 /// Creates or repairs the directories below `--root-dir`. An existing root keeps its mode, because it may be shared.

@@ -16,6 +16,7 @@ use crate::cpus::Cpus;
 use crate::csi::Csi;
 use crate::devices::Devices;
 use crate::eviction;
+use crate::image_access::{self, ImageAccess};
 use crate::node::{info, lease, report};
 use crate::objects::Objects;
 use crate::options::{ConfigError, Enforced, Options, Settings};
@@ -43,6 +44,8 @@ pub enum KubeletError {
     NotRoot,
     #[error("running with swap on is not supported, please disable swap or set --fail-swap-on flag to false")]
     Swap,
+    #[error("cannot read the kubelet's state in {root}: {cause}")]
+    State { root: String, cause: std::io::Error },
     #[error("{0}")]
     Listen(std::io::Error),
     #[error("the server cannot be set up: {0}")]
@@ -96,7 +99,7 @@ impl Kubelet {
         let listeners = Listeners::bind(&settings).await.map_err(KubeletError::Listen)?;
         // Port 0 is any free one, which the node then shows.
         settings.config.port = listeners.main.local_addr().map_err(KubeletError::Listen)?.port();
-        let context = Self::context(settings, client, (cri, cgroups, cpus), machine, tasks);
+        let context = Self::context(settings, client, (cri, cgroups, cpus), machine, tasks)?;
         let workers = Workers::default();
         let server = Server::new(context.clone(), workers.clone()).map_err(KubeletError::Server)?;
         Ok(Self { context, workers, ready: watch::Sender::new(false), server, listeners, kubeconfig: options.kubeconfig })
@@ -108,21 +111,25 @@ impl Kubelet {
         (cri, cgroups, cpus): (Cri, Cgroups, Cpus),
         machine: crate::context::Machine,
         tasks: base::Tasks,
-    ) -> Arc<Context> {
+    ) -> Result<Arc<Context>, KubeletError> {
+        let unreadable = |cause| KubeletError::State { root: settings.root_dir.display().to_string(), cause };
+        let pod_uids = crate::files::pod_uids(&settings.root_dir).map_err(unreadable)?;
+        let image_access = ImageAccess::load(&settings.root_dir).map_err(unreadable)?;
         let informers = Informers::new(client.clone(), tasks.clone());
         let name = settings.node_name.clone();
         let pods = informers.selected::<Pod>(&format!("spec.nodeName={name}"), "");
         let node = informers.selected::<Node>(&format!("metadata.name={name}"), "");
         let objects = Objects::new(client.clone());
         let parallel = if settings.config.serialize_image_pulls { Some(1) } else { settings.config.max_parallel_image_pulls };
-        Arc::new(Context {
+        Ok(Arc::new(Context {
+            image_access,
             pleg: Pleg::new(cri.clone()),
             images: Images::new(parallel, (settings.config.registry_pull_qps, settings.config.registry_burst)),
             tokens: Tokens::new(objects.clone()),
             certificates: Default::default(),
             csi: Csi::new(informers.of(), &node, &settings.root_dir),
-            devices: Devices::load(&settings.root_dir),
-            claims: Claims::load(&settings.root_dir),
+            devices: Devices::load(&settings.root_dir, &pod_uids),
+            claims: Claims::load(&settings.root_dir, &pod_uids),
             services: informers.of::<Service>(),
             statuses: StatusManager::new(client.clone(), pods.clone()),
             recorder: Recorder::new(client.clone(), "kubelet", name),
@@ -142,7 +149,7 @@ impl Kubelet {
             node,
             pods,
             tasks,
-        })
+        }))
     }
 
     pub fn node_name(&self) -> &str {
@@ -197,6 +204,8 @@ impl Kubelet {
         }
         let shared = (context.clone(), self.workers.clone());
         tasks.spawn_restarting("cpus", move || crate::cpus::run(shared.0.clone(), shared.1.clone()));
+        let shared = context.clone();
+        tasks.spawn_restarting("image-pull-records", move || image_access::run(shared.clone()));
         let paused = context.clone();
         tasks.spawn_restarting("pause-socket", move || crate::stop::pause::serve(paused.clone()));
         let offered = context.clone();

@@ -21,6 +21,7 @@ pub mod eviction;
 pub mod files;
 pub mod gc;
 pub mod hollow;
+pub mod image_access;
 pub mod kubelet;
 mod locks;
 pub mod metrics;

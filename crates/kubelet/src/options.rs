@@ -32,6 +32,7 @@ use crate::cgroups::Driver;
 use crate::cpus::Wishes;
 use crate::credentials::Plugins;
 use crate::eviction::thresholds::{self, Threshold};
+use crate::image_access::Verification;
 use crate::paths;
 use crate::probes::http::Target;
 use crate::server::images::ImageReceiver;
@@ -40,6 +41,9 @@ use crate::source::url;
 
 const TOKENS_FOR_PLUGINS: &str = "KubeletServiceAccountTokenForCredentialProviders";
 const VOLUME_HEALTH: &str = "CSIVolumeHealth";
+const STATIC_POD_REFERENCES: &str = "PreventStaticPodAPIReferences";
+const STREAMS_NEED_CREATE: &str = "AuthorizePodWebsocketUpgradeCreatePermission";
+const VERIFY_PULLED_IMAGES: &str = "KubeletEnsureSecretPulledImages";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -119,6 +123,9 @@ pub struct Settings {
     /// Somebody else tells the node's addresses.
     pub in_cloud: bool,
     pub monitors_volume_health: bool,
+    pub prevents_static_pod_references: bool,
+    pub streams_need_create: bool,
+    pub image_verification: Verification,
     pub resolv_conf: PathBuf,
     pub tls_limits: pki::tls::Limits,
     /// As set; the runtime's word counts more.
@@ -190,6 +197,9 @@ impl Options {
             root_dir,
             node_labels: labels(&self.node_labels)?,
             monitors_volume_health: features.has(VOLUME_HEALTH),
+            prevents_static_pod_references: features.has(STATIC_POD_REFERENCES),
+            streams_need_create: features.has(STREAMS_NEED_CREATE),
+            image_verification: image_verification(&config, &features)?,
             in_cloud: provider == "external",
             resolv_conf: config.resolv_conf.clone().unwrap_or_else(crate::pod::resolver::default_file),
             tls_limits: pki::tls::Limits::of_flags(&config.tls_min_version, &config.tls_cipher_suites)
@@ -214,11 +224,18 @@ impl Options {
     }
 }
 
+fn image_verification(config: &KubeletConfiguration, features: &Features) -> Result<Verification, ConfigError> {
+    let policy = Verification::new(&config.image_pull_credentials_verification_policy, &config.preloaded_images_verification_allowlist);
+    let policy = policy.map_err(|error| ConfigError::Invalid(error.to_string()))?;
+    Ok(if features.has(VERIFY_PULLED_IMAGES) { policy } else { Verification::Never })
+}
+
 /// Refuses unknown feature gates, and names those that change nothing.
 fn features(config: &KubeletConfiguration) -> Result<Features, ConfigError> {
     let given: Vec<String> = config.feature_gates.iter().map(|(name, is_on)| format!("{name}={is_on}")).collect();
     let features = Features::parse(&given).map_err(|cause| ConfigError::Invalid(format!("featureGates: {cause}")))?;
-    let acting: Vec<&str> = validation::GATES.iter().copied().chain([TOKENS_FOR_PLUGINS, VOLUME_HEALTH]).collect();
+    let own = [TOKENS_FOR_PLUGINS, VOLUME_HEALTH, STATIC_POD_REFERENCES, STREAMS_NEED_CREATE, VERIFY_PULLED_IMAGES];
+    let acting: Vec<&str> = validation::GATES.iter().copied().chain(own).collect();
     let idle = features.idle(&acting);
     if !idle.is_empty() {
         tracing::info!(features = idle.join(","), "these feature gates have no effect on the kubelet");

@@ -36,6 +36,11 @@ pub fn resize(root: &Path, uid: &str) -> PathBuf {
     pod(root, uid).join("resize.json")
 }
 
+/// Why the kubelet is stopping the pod; not upstream's.
+pub fn verdict(root: &Path, uid: &str) -> PathBuf {
+    pod(root, uid).join("verdict.json")
+}
+
 pub fn subpaths(root: &Path, uid: &str) -> PathBuf {
     pod(root, uid).join("volume-subpaths")
 }

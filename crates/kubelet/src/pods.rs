@@ -16,14 +16,14 @@ use crate::context::Context;
 use crate::pod::resize::Resize;
 use crate::pod::resources::is_critical;
 use crate::pod::status::Verdict;
-use crate::pod::worker::{Shared, supervise};
+use crate::pod::worker::{Shared, resume_termination, supervise};
 use crate::pod::{self, is_mirror, uid};
 use crate::preemption;
 use crate::resizes;
 use crate::run_blocking;
 use crate::runtime::owner;
-use crate::source::Source;
 use crate::source::mirror::{self, Manifests};
+use crate::source::{Source, references};
 use crate::status_manager::StatusManager;
 
 /// How often the node is searched for pods that nobody wants (upstream's housekeeping).
@@ -189,6 +189,8 @@ impl Pods {
                     shared.stop_with(verdict, None);
                 }
             }
+        } else {
+            resume_termination(&self.context, &shared).await;
         }
         self.spawn(shared);
     }
@@ -269,8 +271,17 @@ impl Pods {
         }
     }
 
+    fn admits_static(&self, pod: &Pod) -> bool {
+        let Some(resource) = references::find(pod).filter(|_| self.context.settings.prevents_static_pod_references) else { return true };
+        let note = format!("cannot run static pod {}/{}: static pods may not reference {resource}", pod::namespace(pod), pod::name(pod));
+        tracing::error!("{note}");
+        self.context.node_event(client::EventType::Warning, "InvalidStaticPod", note);
+        false
+    }
+
     /// All that one source brings now.
-    fn on_manifests(&mut self, source: Source, list: Vec<Pod>) {
+    fn on_manifests(&mut self, source: Source, mut list: Vec<Pod>) {
+        list.retain(|pod| self.admits_static(pod));
         let fresh: HashMap<String, Arc<Pod>> = list.into_iter().map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect();
         let old = self.brought.insert(source, fresh.keys().cloned().collect()).unwrap_or_default();
         let gone: Vec<String> = old.into_iter().filter(|uid| !self.brought.values().flatten().any(|other| other == uid)).collect();

@@ -99,6 +99,7 @@ async fn watch(context: &Context, workers: &Workers) -> io::Result<()> {
                 context.csi.news.notify_one();
                 context.node_event(EventType::Normal, "NodeShutdown", "Shutdown manager detected shutdown event");
                 end(&stages, workers).await;
+                flush_statuses(context, workers).await;
                 drop(lock.take());
             }
             Shutdown::Cancelled => {
@@ -171,6 +172,16 @@ async fn end(stages: &[Stage], workers: &Workers) {
     // SIGKILL comes only after a stage's period. A container that outlives the runtime holds up the shutdown for systemd's 90 s.
     if !wait_until_ended(&workers.all(), remaining()).await {
         tracing::warn!("some pods did not stop within the shutdown grace period");
+    }
+}
+
+/// Controllers replace a pod only when they see its final status, and the node may never return to report it.
+async fn flush_statuses(context: &Context, workers: &Workers) {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let pods: Vec<_> = workers.all().iter().map(|shared| shared.pod()).collect();
+    let writes = futures::future::join_all(pods.iter().map(|pod| context.statuses.write(crate::pod::uid(pod))));
+    if !tokio::time::timeout(TIMEOUT, writes).await.is_ok_and(|results| results.iter().all(Result::is_ok)) {
+        tracing::warn!("the final status of some pods will be reported only after the next boot");
     }
 }
 

@@ -31,6 +31,7 @@ const RESOURCE: &str = "ephemeral-storage";
 struct Usage {
     containers: HashMap<String, u64>,
     volumes: HashMap<String, u64>,
+    mounted_files: u64,
 }
 
 pub async fn run(context: Arc<Context>, workers: Workers) {
@@ -106,7 +107,9 @@ async fn measure(context: &Context, pod: &Pod, runtime: &RuntimePod, written: &H
         (container.name.clone(), own, logs.join(&container.name))
     });
     let containers: Vec<_> = containers.collect();
+    let (root, pod_uid) = (context.settings.root_dir.clone(), uid(pod).to_owned());
     run_blocking(move || Usage {
+        mounted_files: crate::disks::mounted_files(&root, &pod_uid),
         containers: containers.into_iter().map(|(name, own, logs)| (name, own + size_of(&logs))).collect(),
         volumes: volumes.into_iter().map(|(name, path)| (name, size_of(&path))).collect(),
     })
@@ -124,7 +127,7 @@ fn exceeded(pod: &Pod, usage: &Usage) -> Option<(&'static str, String)> {
     }
     let limits = regular_containers(pod).iter().filter_map(|container| Some((container, limit(container, RESOURCE)?)));
     let whole = pod_limit(pod);
-    let used: u64 = usage.containers.values().chain(usage.volumes.values()).sum();
+    let used = usage.containers.values().chain(usage.volumes.values()).sum::<u64>() + usage.mounted_files;
     if whole > 0 && i64::try_from(used).unwrap_or(i64::MAX) > whole {
         let message = format!("Pod ephemeral local storage usage exceeds the total limit of containers {}. ", short(whole));
         return Some(("ephemeralpodfs.limit", message));
@@ -159,6 +162,7 @@ mod tests {
             let usage = Usage {
                 containers: HashMap::from([("a".to_owned(), used[0]), ("b".to_owned(), used[1])]),
                 volumes: HashMap::from([("v".to_owned(), used[2])]),
+                mounted_files: 0,
             };
             assert_eq!(exceeded(&pod, &usage).map(|(_, message)| message).as_deref(), wanted, "{volumes} {limits:?} {used:?}");
         };

@@ -189,11 +189,12 @@ impl Mount<'_> {
             return Ok(());
         }
         // The first record owns the volume even before it is mounted, because a restarted kubelet cannot tell the difference.
-        let records = self.records().await?;
-        if records.is_empty() || records.iter().any(|(pod, _)| pod == uid(self.pod)) {
+        let (root, record) = (self.context.settings.root_dir.clone(), self.source.record.clone());
+        let holders = run_blocking(move || super::record::holders(&root, &record)).await?;
+        if holders.first().is_none_or(|owner| owner == uid(self.pod)) {
             return Ok(());
         }
-        Err("volume uses the ReadWriteOncePod access mode and is already in use by another pod".into())
+        Err(crate::volumes::exclusive::Refusal::InUse.to_string())
     }
 
     fn needs_attachment(&self) -> bool {

@@ -106,6 +106,16 @@ pub fn all(root: &Path) -> Result<Vec<(String, Record)>, String> {
     scan(root).into_iter().collect()
 }
 
+/// The pods that have or wait for this volume. Those that have it mounted come first, so the first one owns a ReadWriteOncePod volume.
+pub fn holders(root: &Path, volume: &Record) -> Result<Vec<String>, String> {
+    let mut holders: Vec<String> = all(root)?.into_iter().filter(|(_, record)| record.is_same_volume(volume)).map(|(uid, _)| uid).collect();
+    // A damaged record no longer names its volume, but its directory does.
+    let is_damaged = |uid: &String| crate::files::restore::<Record>(&volume.folder(root, uid).join(FILE)).is_err();
+    holders.extend(or_empty(root, crate::files::pod_uids(root))?.into_iter().filter(is_damaged));
+    holders.sort_by_cached_key(|uid| (!host::mounts::is_mount_point(&volume.target(root, uid)).unwrap_or(true), uid.clone()));
+    Ok(holders)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -139,5 +149,17 @@ mod tests {
         // echo -n h | sha256sum
         let hash = "aaa9402664f1a41f40ebbc52c9993eb66aeb366602958fdfaa283b71e64db123";
         assert_eq!(staging, root.path().join("plugins/kubernetes.io/csi/d.example").join(hash).join("globalmount"));
+    }
+
+    #[test]
+    fn a_pod_with_a_damaged_record_still_holds_its_volume() {
+        let root = tempfile::tempdir().unwrap();
+        let [volume, other] = ["pv", "other"].map(|name| Record { name: name.into(), handle: name.into(), ..Record::default() });
+        for (record, pod) in [(&volume, "b"), (&volume, "a"), (&other, "c")] {
+            record.save(root.path(), pod).unwrap();
+        }
+        std::fs::write(volume.folder(root.path(), "a").join(FILE), "").unwrap();
+        assert_eq!(holders(root.path(), &volume).unwrap(), ["a", "b"]);
+        assert_eq!(holders(root.path(), &other).unwrap(), ["c"]);
     }
 }

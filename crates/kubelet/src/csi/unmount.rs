@@ -44,9 +44,8 @@ async fn take(context: &Context, pod_uid: &str, record: &Record) -> Result<(), S
         context.csi.set_state(pod_uid, record, MountState::NotMounted);
     }
     let folder = record.folder(root, pod_uid);
-    let root = root.clone();
-    let records = run_blocking(move || record::all(&root)).await?;
-    if !records.iter().any(|(other, used)| other != pod_uid && used.is_same_volume(record)) {
+    let (root, volume) = (root.clone(), record.clone());
+    if run_blocking(move || record::holders(&root, &volume)).await?.iter().all(|holder| holder == pod_uid) {
         leave_node(context, record).await?;
     }
     run_blocking(move || remove(&folder)).await

@@ -119,11 +119,16 @@ fn given(ids: BTreeSet<String>, answer: ContainerAllocateResponse) -> Given {
 
 /// Nothing of the pod runs any more.
 pub fn release(context: &Context, pod_uid: &str) {
-    context.devices.state.lock().given.remove(pod_uid);
+    let mut state = context.devices.state.lock();
+    state.given.remove(pod_uid);
+    state.damaged.remove(pod_uid);
 }
 
 /// Puts the container's devices into its configuration, and tells plugins that want to know of each start.
 pub async fn add(context: &Context, pod: &Pod, container: &str, config: &mut pb::ContainerConfig) -> Result<(), String> {
+    if let Some(damaged) = context.devices.state.lock().damaged.get(uid(pod)) {
+        return Err(super::Blocked::Own(damaged.clone()).to_string());
+    }
     let given = context.devices.state.lock().given.get(uid(pod)).and_then(|of_pod| of_pod.get(container).cloned());
     for (name, given) in given.into_iter().flatten() {
         let client = {

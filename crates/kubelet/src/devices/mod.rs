@@ -4,6 +4,7 @@
 mod allocate;
 mod authority;
 mod choose;
+mod damage;
 mod lister;
 mod server;
 
@@ -21,8 +22,9 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use crate::context::Context;
-use crate::paths;
+use crate::files::{self, Damaged};
 pub use allocate::{add, allocate, release, unavailable};
+pub use damage::Blocked;
 pub use lister::run as tell;
 pub use server::{is_extended, register, run};
 
@@ -66,6 +68,10 @@ struct State {
     known: BTreeSet<String>,
     /// By the pod's UID.
     given: HashMap<String, OfPod>,
+    /// Pods whose checkpoint is unreadable, by UID. They may hold any device.
+    damaged: HashMap<String, Damaged>,
+    /// Set if the checkpoint of `known` was unreadable.
+    known_lost: Option<(Instant, Damaged)>,
     turns: u64,
     has_changed: bool,
 }
@@ -79,14 +85,13 @@ pub struct Devices {
 
 impl Devices {
     /// Finds what the pods of an earlier kubelet have.
-    pub fn load(root: &Path) -> Self {
-        let pods = std::fs::read_dir(paths::pods(root)).into_iter().flatten().filter_map(Result::ok);
-        let given = pods.filter_map(|entry| {
-            let of_pod = serde_json::from_slice(&std::fs::read(entry.path().join(FILE)).ok()?).ok()?;
-            Some((entry.file_name().to_string_lossy().into_owned(), of_pod))
-        });
-        let known = std::fs::read(root.join(KNOWN)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let state = State { given: given.collect(), known: known.unwrap_or_default(), ..State::default() };
+    pub fn load(root: &Path, pod_uids: &[String]) -> Self {
+        let (given, damaged) = files::restore_pods::<OfPod>(root, pod_uids, FILE);
+        let known = files::restore::<BTreeSet<String>>(&root.join(KNOWN));
+        let known_lost = known.clone().err().map(|error| (base::clock::monotonic(), error));
+        let mut known = known.ok().flatten().unwrap_or_default();
+        known.extend(given.values().flat_map(BTreeMap::values).flat_map(BTreeMap::keys).cloned());
+        let state = State { given, damaged, known, known_lost, ..State::default() };
         Self { state: Mutex::new(state), choosing: tokio::sync::Mutex::default() }
     }
 

@@ -40,6 +40,8 @@ pub struct KubeletConfiguration {
     pub tls_cipher_suites: Vec<String>,
     pub tls_min_version: String,
     pub read_only_port: u16,
+    pub image_pull_credentials_verification_policy: String,
+    pub preloaded_images_verification_allowlist: Vec<String>,
     pub rotate_certificates: bool,
     #[serde(rename = "serverTLSBootstrap")]
     pub server_tls_bootstrap: bool,

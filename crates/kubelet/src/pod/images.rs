@@ -14,6 +14,7 @@ use super::keyring::{Keyring, Login};
 use super::restart::{INITIAL_BACKOFF, MAX_BACKOFF, RestartBackoff};
 use super::{namespace, spec, uid};
 use crate::context::Context;
+use crate::image_access;
 
 /// Why a container does not start, as its waiting state shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,9 +86,15 @@ impl Images {
             context.event(pod, Some(field), EventType::Warning, "InspectFailed", text.clone());
             Failure::new("ImageInspectError", text)
         })?;
-        match (container.image_pull_policy.as_deref(), present) {
+        let policy = container.image_pull_policy.as_deref();
+        // To a pod without access, a cached image looks like a missing one.
+        let present = match present {
+            Some(image) if policy != Some("Always") && image_access::may_use(context, pod, &name, &image.id).await => Some(image),
+            _ => None,
+        };
+        match (policy, present) {
             (Some("IfNotPresent") | Some("Never") | None, Some(present)) => {
-                let text = format!("Container image {written:?} already present on machine");
+                let text = format!("Container image {written:?} already present on machine and can be accessed by the pod");
                 context.event(pod, Some(field), EventType::Normal, "Pulled", text);
                 Ok(present)
             }
@@ -116,9 +123,7 @@ impl Images {
     ) -> Result<Present, Failure> {
         let key = format!("{}_{name}", uid(pod));
         self.check_backoff(context, pod, written, field, &key)?;
-        let mut logins = keyring(context, pod).await.logins(name);
-        logins.extend(node_keyring(context).await.logins(name));
-        logins.extend(context.settings.credentials.logins(pod, name, (&context.objects, &context.tokens)).await);
+        let logins = logins(context, pod, name).await;
         let queued = base::clock::monotonic();
         let _slot = match &self.slots {
             Some(slots) => Some(slots.clone().acquire_owned().await.expect("the semaphore is never closed")),
@@ -129,8 +134,7 @@ impl Images {
         context.event(pod, Some(field), EventType::Normal, "Pulling", format!("Pulling image {written:?}"));
         let started = base::clock::monotonic();
         let previous = self.present(context, name).await.ok().flatten().map(|image| image.id);
-        let pulled = pull_with(context, name, logins, sandbox).await;
-        let is_new = pulled.as_ref().ok() != previous.as_ref();
+        let pulled = pull_and_record(context, pod, name, logins, sandbox).await;
         let (took, waited) = (started.elapsed(), queued.elapsed());
         let failed = |text: String| {
             context.event(pod, Some(field), EventType::Warning, "Failed", format!("Failed to pull image {written:?}: {text}"));
@@ -139,12 +143,10 @@ impl Images {
             self.backoff.lock().failed(&key, now, now);
             Failure::new("ErrImagePull", text)
         };
-        let id = pulled.map_err(failed)?;
-        if is_new && context.cri.is_containerd_1_6() {
+        let image = pulled.map_err(failed)?;
+        if previous.as_ref() != Some(&image.id) && context.cri.is_containerd_1_6() {
             sync_layers(context).await;
         }
-        let image = context.cri.image(&id).await.map_err(|error| failed(error.to_string()))?;
-        let image = image.ok_or_else(|| failed(format!("image {id} vanished after its pull")))?;
         let note = format!(
             "Successfully pulled image {written:?} in {} ({} including waiting). Image size: {} bytes.",
             go_millis(took),
@@ -206,6 +208,14 @@ pub fn with_default_tag(name: &str) -> Option<String> {
     Some(if tag.is_none() && digest.is_none() { format!("{name}:latest") } else { name.to_owned() })
 }
 
+/// The registry credentials for the pod's image, in the order in which they are tried.
+pub async fn logins(context: &Context, pod: &Pod, name: &str) -> Vec<Login> {
+    let mut logins = keyring(context, pod).await.logins(name);
+    logins.extend(node_keyring(context).await.logins(name));
+    logins.extend(context.settings.credentials.logins(pod, name, (&context.objects, &context.tokens)).await);
+    logins
+}
+
 /// The logins of the pod's pull secrets. A secret that cannot be used is reported and left out: the registry may not ask for it.
 async fn keyring(context: &Context, pod: &Pod) -> Keyring {
     let mut keyring = Keyring::default();
@@ -240,15 +250,43 @@ async fn sync_layers(context: &Context) {
     }
 }
 
-/// Pulls with one login after the other until one is good; without any, as anybody.
-async fn pull_with(context: &Context, name: &str, logins: Vec<Login>, sandbox: &pb::PodSandboxConfig) -> Result<String, String> {
-    let auths =
-        logins.into_iter().map(|login| Some(pb::AuthConfig { username: login.username, password: login.password, ..Default::default() }));
-    let auths: Vec<_> = auths.collect();
+/// Pulls, and records whose credentials the registry accepted.
+async fn pull_and_record(
+    context: &Context,
+    pod: &Pod,
+    name: &str,
+    logins: Vec<Login>,
+    sandbox: &pb::PodSandboxConfig,
+) -> Result<pb::Image, String> {
+    let unrecorded = |error: std::io::Error| format!("failed to record the image pull: {error}");
+    let pull = context.image_access.begin(name, &logins).await.map_err(unrecorded)?;
+    let (reference, login) = match pull_with(context, name, logins, sandbox).await {
+        Ok(pulled) => pulled,
+        Err(cause) => {
+            pull.finish().await;
+            return Err(cause);
+        }
+    };
+    let image = context.cri.image(&reference).await.map_err(|error| error.to_string())?;
+    let image = image.ok_or_else(|| format!("image {reference} vanished after its pull"))?;
+    image_access::grant(context, pod, &image.id, login.as_ref()).await.map_err(unrecorded)?;
+    pull.finish().await;
+    Ok(image)
+}
+
+/// Tries each login in turn, or pulls anonymously if there is none. Returns the image reference and the login that worked.
+async fn pull_with(
+    context: &Context,
+    name: &str,
+    logins: Vec<Login>,
+    sandbox: &pb::PodSandboxConfig,
+) -> Result<(String, Option<Login>), String> {
+    let attempts = if logins.is_empty() { vec![None] } else { logins.into_iter().map(Some).collect() };
     let mut causes: Vec<String> = Vec::new();
-    for auth in if auths.is_empty() { vec![None] } else { auths } {
+    for login in attempts {
+        let auth = login.clone().map(|login| pb::AuthConfig { username: login.username, password: login.password, ..Default::default() });
         match context.cri.pull_image(name, auth, Some(sandbox.clone())).await {
-            Ok(id) => return Ok(id),
+            Ok(id) => return Ok((id, login)),
             Err(error) => causes.push(error.to_string()),
         }
     }

@@ -9,6 +9,8 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde::Deserialize;
 
+use crate::image_access::Grant;
+
 const DOCKER: &str = "docker.io";
 const DOCKER_INDEX: &str = "index.docker.io";
 
@@ -16,6 +18,8 @@ const DOCKER_INDEX: &str = "index.docker.io";
 pub struct Login {
     pub username: String,
     pub password: String,
+    /// Where the credentials come from.
+    pub source: Grant,
 }
 
 impl fmt::Debug for Login {
@@ -58,7 +62,7 @@ impl Keyring {
             Some("kubernetes.io/dockercfg") => data(".dockercfg").map(serde_json::from_slice::<Entries>),
             _ => None,
         };
-        entries.map_or(Ok(()), |entries| self.add_entries(entries))
+        entries.map_or(Ok(()), |entries| self.add_entries(entries, &Grant::Secret(secret.metadata.uid.clone().unwrap_or_default())))
     }
 
     /// The first valid `config.json` in these directories. Blocks.
@@ -66,7 +70,7 @@ impl Keyring {
         for path in directories.iter().map(|directory| directory.join("config.json")) {
             let mut keyring = Self::default();
             let added = match std::fs::read(&path) {
-                Ok(bytes) => keyring.add_entries(serde_json::from_slice::<DockerConfig>(&bytes).map(|config| config.auths)),
+                Ok(bytes) => keyring.add_entries(serde_json::from_slice::<DockerConfig>(&bytes).map(|config| config.auths), &Grant::Node),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(error) => Err(error.to_string()),
             };
@@ -78,14 +82,14 @@ impl Keyring {
         Self::default()
     }
 
-    fn add_entries(&mut self, entries: serde_json::Result<Entries>) -> Result<(), String> {
+    fn add_entries(&mut self, entries: serde_json::Result<Entries>, source: &Grant) -> Result<(), String> {
         // The parser's own message quotes values, which may be passwords.
         let entries =
             entries.map_err(|error| format!("it is not a docker configuration (line {}, column {})", error.line(), error.column()))?;
         // Docker leaves an empty entry where a credential helper holds the password.
         let is_empty = |entry: &Entry| entry.auth.is_empty() && entry.username.is_empty() && entry.password.is_empty();
         for (place, entry) in entries.into_iter().filter(|(_, entry)| !is_empty(entry)) {
-            self.put(&place, login(entry).map_err(|cause| format!("its entry for {place}: {cause}"))?);
+            self.put(&place, login(entry, source.clone()).map_err(|cause| format!("its entry for {place}: {cause}"))?);
         }
         Ok(())
     }
@@ -108,16 +112,16 @@ impl Keyring {
     }
 }
 
-fn login(entry: Entry) -> Result<Login, &'static str> {
+fn login(entry: Entry, source: Grant) -> Result<Login, &'static str> {
     if entry.auth.is_empty() {
-        return Ok(Login { username: entry.username, password: entry.password });
+        return Ok(Login { username: entry.username, password: entry.password, source });
     }
     let text = entry.auth.trim();
     let decoded = if text.ends_with('=') { STANDARD.decode(text) } else { STANDARD_NO_PAD.decode(text) };
     let pair = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let pair = pair.as_deref().and_then(|pair| pair.split_once(':'));
     let (username, password) = pair.ok_or("unable to parse auth field, must be formatted as base64(username:password)")?;
-    Ok(Login { username: username.to_owned(), password: password.to_owned() })
+    Ok(Login { username: username.to_owned(), password: password.to_owned(), source })
 }
 
 /// Without the scheme, and without the version that docker writes behind a host.
@@ -128,11 +132,16 @@ fn normal_place(place: &str) -> String {
     if path == "/" { host.to_owned() } else { format!("{host}{path}") }
 }
 
-/// An image's full name without tag and digest: `busybox:1` is `docker.io/library/busybox`.
-pub fn repository(image: &str) -> String {
+/// An image's name as written, without tag and digest.
+pub fn untagged(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or_default();
     let last = name.rfind('/').map_or(0, |at| at + 1);
-    let name = name[last..].find(':').map_or(name, |colon| &name[..last + colon]);
+    name[last..].find(':').map_or(name, |colon| &name[..last + colon])
+}
+
+/// An image's full name without tag and digest: `busybox:1` is `docker.io/library/busybox`.
+pub fn repository(image: &str) -> String {
+    let name = untagged(image);
     let is_host = |part: &str| part.contains(['.', ':']) || part == "localhost" || part.chars().any(char::is_uppercase);
     match name.split_once('/') {
         Some((DOCKER | DOCKER_INDEX, rest)) if rest.contains('/') => format!("{DOCKER}/{rest}"),
@@ -211,7 +220,11 @@ mod tests {
         keyring.add(&secret("kubernetes.io/dockercfg", ".dockercfg", json!({"r.example": {"auth": "dTpw"}}))).unwrap();
         let second = json!({"auths": {"r.example": {"username": "x", "password": "y"}}});
         keyring.add(&secret("kubernetes.io/dockerconfigjson", ".dockerconfigjson", second)).unwrap();
-        let login = |username: &str, password: &str| Login { username: username.into(), password: password.into() };
+        let login = |username: &str, password: &str| Login {
+            username: username.into(),
+            password: password.into(),
+            source: Grant::Secret(String::new()),
+        };
         assert_eq!(keyring.logins("r.example/a"), [login("u", "p"), login("x", "y")]);
         keyring.add(&secret("Opaque", ".dockercfg", json!({"q.example": {"auth": "dTpw"}}))).unwrap();
         assert!(keyring.logins("q.example/a").is_empty());

@@ -28,6 +28,15 @@ const MASKED: [&str; 12] = [
 ];
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
+/// Masked like `/proc/interrupts`, because they reveal the load of other containers.
+static THERMAL_COUNTERS: std::sync::LazyLock<Vec<String>> =
+    std::sync::LazyLock::new(|| thermal_counters(Path::new("/sys/devices/system/cpu")));
+
+fn thermal_counters(cpus: &Path) -> Vec<String> {
+    let paths = std::fs::read_dir(cpus).into_iter().flatten().flatten().map(|cpu| cpu.path().join("thermal_throttle"));
+    paths.filter(|path| path.exists()).map(|path| path.display().to_string()).collect()
+}
+
 /// What of the node decides on profiles.
 pub struct Profiles<'a> {
     /// Localhost seccomp profiles are below it.
@@ -201,7 +210,7 @@ pub fn container(
         supplemental_groups,
         supplemental_groups_policy: policy.into(),
         no_new_privs: own.allow_privilege_escalation == Some(false),
-        masked_paths: paths(&MASKED),
+        masked_paths: paths(&MASKED.into_iter().chain(THERMAL_COUNTERS.iter().map(String::as_str)).collect::<Vec<_>>()),
         readonly_paths: paths(&READ_ONLY),
         seccomp: Some(seccomp(own.seccomp_profile.as_ref().or(pod_context.seccomp_profile.as_ref()), profiles)),
         apparmor: apparmor(pod, container),
@@ -266,5 +275,21 @@ mod tests {
         check("unconfined", json!({}), (ProfileType::Unconfined, ""));
         check("", json!({}), (ProfileType::Localhost, "pod"));
         check("unconfined", json!({"appArmorProfile": {"type": "RuntimeDefault"}}), (ProfileType::RuntimeDefault, ""));
+    }
+
+    #[test]
+    fn confinement_is_not_dropped() {
+        let pod = pod(json!({"seccompProfile": {"type": "Localhost", "localhostProfile": ""}}), json!({}));
+        let profiles = Profiles { seccomp_root: Path::new("/s"), seccomp_default: false };
+        let got = container(&pod, &super::super::regular_containers(&pod)[0], Slot::Regular(0), None, (Some(7), ""), &profiles);
+        assert_eq!((got.seccomp.unwrap().profile_type(), got.run_as_user.unwrap().value), (ProfileType::Localhost, 7));
+        assert!(
+            ["/proc/interrupts", "/sys/devices/virtual/powercap"].iter().all(|path| got.masked_paths.iter().any(|masked| masked == path))
+        );
+        let cpus = tempfile::tempdir().unwrap();
+        for directory in ["cpu0/thermal_throttle", "cpufreq"] {
+            std::fs::create_dir_all(cpus.path().join(directory)).unwrap();
+        }
+        assert_eq!(thermal_counters(cpus.path()), [format!("{}/cpu0/thermal_throttle", cpus.path().display())]);
     }
 }

@@ -30,7 +30,7 @@ pub fn is_own(condition: &PodCondition) -> bool {
 }
 
 /// Why a pod fails that its containers do not tell: it is rejected, evicted, past its deadline.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Verdict {
     pub reason: String,
     pub message: String,

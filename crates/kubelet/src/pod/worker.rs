@@ -26,6 +26,7 @@ use crate::run_blocking;
 use crate::runtime::{self, RuntimePod, State};
 use crate::volumes::Mounted;
 pub use supervise::supervise;
+pub use terminate::resume_termination;
 
 /// The wait after something failed that has no delay of its own (upstream's backOffPeriod).
 const RETRY: Duration = Duration::from_secs(10);
@@ -405,10 +406,12 @@ impl Worker {
         let mut status = generate(&input, self.verdict.as_ref(), &node);
         self.add_device_health(pod, &mut status);
         let phase = status.phase.clone().unwrap_or_default();
-        // A terminal phase releases the pod's resources and claims to other pods. A verdict is not held back, because only the API persists it.
+        // A terminal phase releases the pod's resources and claims to other pods. Controllers also start a replacement, which would be a second writer.
         let is_busy = runtime.has_running() || self.context.claims.needs_unprepare(uid(pod));
-        if is_terminal_phase(Some(&phase)) && is_busy && self.verdict.is_none() {
-            status.phase = super::api_status(&newest).phase.clone().or_else(|| Some("Pending".into()));
+        if is_terminal_phase(Some(&phase)) && is_busy {
+            let reported = super::api_status(&newest);
+            status.phase = reported.phase.clone().or_else(|| Some("Pending".into()));
+            (status.reason, status.message) = (reported.reason.clone(), reported.message.clone());
         }
         if phase == "Running" && matches!(super::api_status(&newest).phase.as_deref(), None | Some("Pending")) {
             self.context.cri.meters.took(Work::PodStart, self.since.elapsed());

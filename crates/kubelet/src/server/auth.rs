@@ -1,6 +1,7 @@
 //! Who asks the kubelet and whether they may: client certificates and TokenReview, SubjectAccessReview (pkg/kubelet/server/auth.go).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::authentication::v1::{TokenReview, TokenReviewSpec};
@@ -8,7 +9,8 @@ use api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAcc
 use client::{Api, Client};
 use http::{HeaderMap, Method};
 use kube::api::PostParams;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
+use pki::verify::ClientRoots;
 use rustls_pki_types::CertificateDer;
 use tokio::time::Instant;
 
@@ -18,11 +20,22 @@ use crate::options::{KubeletConfiguration, Mode, Settings};
 /// Entries kept at most; a full cache is emptied.
 const MAX_CACHED: usize = 1024;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct User {
     pub name: String,
     pub uid: String,
     pub groups: Vec<String>,
+    /// Authorizers may restrict a user by these, such as a token's scopes or node.
+    pub extra: BTreeMap<String, Vec<String>>,
+}
+
+impl From<pki::Certificate> for User {
+    fn from(certificate: pki::Certificate) -> Self {
+        let extra = [("authentication.kubernetes.io/credential-id".to_owned(), vec![certificate.credential_id()])].into();
+        let mut groups = certificate.organizations;
+        groups.push("system:authenticated".into());
+        Self { name: certificate.common_name, uid: certificate.uid.unwrap_or_default(), groups, extra }
+    }
 }
 
 /// An answer instead of the one that was asked for.
@@ -39,7 +52,9 @@ type Question = (User, String, String);
 pub struct Gate {
     client: Client,
     node: String,
-    roots: Option<pki::verify::ClientRoots>,
+    ca_file: Option<PathBuf>,
+    roots: RwLock<Option<ClientRoots>>,
+    streams_need_create: bool,
     webhook_tokens: bool,
     webhook_access: bool,
     anonymous: bool,
@@ -53,17 +68,14 @@ pub struct Gate {
 impl Gate {
     pub fn new(client: Client, settings: &Settings) -> Result<Self, String> {
         let KubeletConfiguration { authentication, authorization, .. } = &settings.config;
-        let roots = match &authentication.x509.client_ca_file {
-            None => None,
-            Some(path) => {
-                let text = std::fs::read_to_string(path).map_err(|error| format!("--client-ca-file {}: {error}", path.display()))?;
-                Some(pki::verify::ClientRoots::from_pem(&text).map_err(|error| format!("--client-ca-file {}: {error}", path.display()))?)
-            }
-        };
+        let ca_file = authentication.x509.client_ca_file.clone();
+        let roots = RwLock::new(ca_file.as_deref().map(read_roots).transpose()?);
         Ok(Self {
             client,
             node: settings.node_name.clone(),
+            ca_file,
             roots,
+            streams_need_create: settings.streams_need_create,
             webhook_tokens: authentication.webhook.enabled,
             webhook_access: authorization.mode == Mode::Webhook,
             anonymous: authentication.anonymous.enabled,
@@ -75,6 +87,14 @@ impl Gate {
         })
     }
 
+    /// Reads the client CA file again. Certificates are verified on each request, so this also affects open connections. Blocks.
+    pub fn reload(&self) {
+        match self.ca_file.as_deref().map(read_roots).transpose() {
+            Ok(roots) => *self.roots.write() = roots,
+            Err(error) => tracing::warn!(error, "cannot reload the client CA file; keeping the previous one"),
+        }
+    }
+
     /// Lets the request through or says why not.
     /// Returns the name of the authorized user.
     pub async fn check(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap, method: &Method, path: &str) -> Result<String, Refusal> {
@@ -82,7 +102,7 @@ impl Gate {
         if !self.webhook_access {
             return Ok(user.name);
         }
-        let verb = verb(method);
+        let verb = if self.streams_need_create && is_stream(path) { "create" } else { verb(method) };
         let subresources = subresources(path);
         for subresource in subresources {
             if self.allowed(&user, verb, subresource).await? {
@@ -94,23 +114,20 @@ impl Gate {
     }
 
     async fn authenticate(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Result<User, Refusal> {
-        if let (Some(roots), false) = (&self.roots, chain.is_empty()) {
-            match roots.verify(chain, base::clock::now()) {
-                Ok(certificate) => {
-                    let mut groups = certificate.organizations;
-                    groups.push("system:authenticated".into());
-                    return Ok(User { name: certificate.common_name, uid: String::new(), groups });
-                }
-                Err(error) => tracing::debug!(%error, "a client certificate is not trusted"),
-            }
+        let verified = self.roots.read().as_ref().filter(|_| !chain.is_empty()).map(|roots| roots.verify(chain, base::clock::now()));
+        let is_untrusted = matches!(verified, Some(Err(_)));
+        match verified {
+            Some(Ok(certificate)) if !certificate.common_name.is_empty() => return Ok(User::from(certificate)),
+            Some(Err(error)) => tracing::debug!(%error, "a client certificate is not trusted"),
+            _ => {}
         }
         let bearer = headers.get(http::header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         let token = bearer.and_then(|text| text.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
         if let (true, Some((_, token))) = (self.webhook_tokens, token) {
             return self.review_token(token.trim()).await;
         }
-        match self.anonymous && token.is_none() {
-            true => Ok(User { name: "system:anonymous".into(), uid: String::new(), groups: vec!["system:unauthenticated".into()] }),
+        match self.anonymous && token.is_none() && !is_untrusted {
+            true => Ok(User { name: "system:anonymous".into(), groups: vec!["system:unauthenticated".into()], ..User::default() }),
             false => Err(Refusal::Unauthorized),
         }
     }
@@ -127,8 +144,12 @@ impl Gate {
         let answer = answer.map_err(|error| Refusal::Failed(format!("the token cannot be reviewed: {}", api_text(&error))))?;
         let status = answer.status.unwrap_or_default();
         let found = status.user.filter(|_| status.authenticated == Some(true)).ok_or(Refusal::Unauthorized)?;
-        let user =
-            User { name: found.username.unwrap_or_default(), uid: found.uid.unwrap_or_default(), groups: found.groups.unwrap_or_default() };
+        let user = User {
+            name: found.username.unwrap_or_default(),
+            uid: found.uid.unwrap_or_default(),
+            groups: found.groups.unwrap_or_default(),
+            extra: found.extra.unwrap_or_default(),
+        };
         let mut tokens = self.tokens.lock();
         if tokens.len() >= MAX_CACHED {
             tokens.clear();
@@ -149,6 +170,7 @@ impl Gate {
                 user: Some(user.name.clone()),
                 uid: Some(user.uid.clone()).filter(|uid| !uid.is_empty()),
                 groups: Some(user.groups.clone()),
+                extra: Some(user.extra.clone()).filter(|extra| !extra.is_empty()),
                 resource_attributes: Some(ResourceAttributes {
                     verb: Some(verb.to_owned()),
                     group: Some(String::new()),
@@ -172,6 +194,16 @@ impl Gate {
         verdicts.insert(key, (base::clock::monotonic(), allowed));
         Ok(allowed)
     }
+}
+
+fn read_roots(path: &Path) -> Result<ClientRoots, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("--client-ca-file {}: {error}", path.display()))?;
+    ClientRoots::from_pem(&text).map_err(|error| format!("--client-ca-file {}: {error}", path.display()))
+}
+
+/// These are GETs over WebSocket. Unlike upstream, we do not let `get` on `nodes/proxy` run commands through them.
+fn is_stream(path: &str) -> bool {
+    super::routes::segments(path).first().is_some_and(|route| matches!(route.as_str(), "exec" | "attach" | "portForward"))
 }
 
 fn verb(method: &Method) -> &'static str {
@@ -219,5 +251,34 @@ mod tests {
         check("/pods", &["pods", "proxy"]);
         check("/exec/default/p/c", &["proxy"]);
         check("/", &["proxy"]);
+    }
+
+    #[test]
+    fn streams_are_recognized_as_they_are_routed() {
+        assert_eq!(
+            ["/exec/n/p/c", "//attach/n/p/c", "/%70ortForward/n/p", "/containerLogs/exec/p/c"].map(is_stream),
+            [true, true, true, false]
+        );
+    }
+
+    #[tokio::test]
+    async fn the_client_ca_file_is_reloaded() {
+        let (now, file) = (base::clock::now(), tempfile::NamedTempFile::new().unwrap());
+        let [old, new] = ["old", "new"].map(|name| pki::Authority::create(name, now).unwrap());
+        std::fs::write(&file, &old.certificate_pem).unwrap();
+        let config = serde_json::json!({"authentication": {"x509": {"clientCAFile": file.path()}, "anonymous": {"enabled": true}}});
+        let settings = crate::Options { given: crate::Given::of(&config).unwrap(), ..Default::default() }.resolve().unwrap();
+        let gate = Gate::new(client::script::Script::new([]).client(), &settings).unwrap();
+        let user = async |ca: &pki::Authority| {
+            let (pem, _) = ca.issue(&pki::Leaf::client("jo", None), now).unwrap();
+            gate.authenticate(&[pki::Certificate::from_pem(&pem).unwrap().der], &HeaderMap::new()).await
+        };
+        assert!(user(&old).await.unwrap().extra.contains_key("authentication.kubernetes.io/credential-id"));
+        assert_eq!(user(&new).await, Err(Refusal::Unauthorized));
+        for content in [new.certificate_pem.as_str(), ""] {
+            std::fs::write(&file, content).unwrap();
+            gate.reload();
+            assert_eq!((user(&old).await, user(&new).await.unwrap().name), (Err(Refusal::Unauthorized), "jo".into()));
+        }
     }
 }

@@ -45,6 +45,7 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const READ_ONLY: &[&str] = &["healthz", "metrics", "pods", "stats"];
 /// How often files of the serving certificate are read again.
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
+const RELOAD_CA_EVERY: Duration = Duration::from_secs(10);
 
 /// The listening sockets, bound before anything starts so that a taken port is found at once.
 pub struct Listeners {
@@ -111,6 +112,14 @@ async fn follow(files: Arc<ServingCertificate>) {
     }
 }
 
+async fn follow_client_ca(gate: Arc<Gate>) {
+    loop {
+        tokio::time::sleep(RELOAD_CA_EVERY).await;
+        let gate = gate.clone();
+        crate::run_blocking(move || gate.reload()).await;
+    }
+}
+
 pub struct Server {
     context: Arc<Context>,
     routes: Arc<Routes>,
@@ -157,6 +166,7 @@ impl Server {
         if let Some(files) = self.files.clone() {
             tasks.spawn_critical("serving-certificate-files", follow(files));
         }
+        tasks.spawn_critical("client-ca-file", follow_client_ca(self.gate.clone()));
         tasks.spawn_critical("server", self.accept(listeners.main));
     }
 

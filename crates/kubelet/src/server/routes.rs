@@ -46,6 +46,10 @@ pub(super) fn parse_query(text: &str) -> Query {
         .collect()
 }
 
+pub(super) fn segments(path: &str) -> Vec<String> {
+    path.split('/').filter(|part| !part.is_empty()).map(percent_decode).collect()
+}
+
 fn percent_decode(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
@@ -65,7 +69,7 @@ impl Routes {
 
     pub async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().to_owned();
-        let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(percent_decode).collect();
+        let parts = segments(&path);
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let query = parse_query(request.uri().query().unwrap_or_default());
         let get = request.method() == Method::GET;

@@ -3,6 +3,7 @@
 pub mod file;
 pub mod manifest;
 pub mod mirror;
+pub mod references;
 pub mod url;
 
 /// Who brings static pods.

@@ -17,7 +17,14 @@ pub(super) async fn plan(context: &Context, pod: &Pod, name: &str, read_only: bo
         context.objects.claim(namespace, name).await.map_err(|error| format!("{shown}: failed to fetch PVC from API server: {error}"))?;
     let volume_name = volume_of(pod, &claim, own).map_err(|cause| format!("{shown}: {cause}"))?;
     let volume = context.objects.volume(volume_name).await.map_err(|error| format!("{shown}: {error}"))?;
-    source(&claim, &volume, read_only).map_err(|cause| format!("{shown}: {cause}"))
+    let job = source(&claim, &volume, read_only).map_err(|cause| format!("{shown}: {cause}"))?;
+    let is_exclusive = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode == "ReadWriteOncePod");
+    if is_exclusive && !matches!(job, Job::Csi(_)) {
+        let (root, pod_uid, volume) = (context.settings.root_dir.clone(), crate::pod::uid(pod).to_owned(), volume_name.to_owned());
+        let _shield = context.shields.raise(&pod_uid).await;
+        crate::run_blocking(move || super::exclusive::acquire(&root, &pod_uid, &volume)).await.map_err(|refusal| refusal.to_string())?;
+    }
+    Ok(job)
 }
 
 /// The name of the volume that the claim is bound to, if the pod may use it.

@@ -4,6 +4,7 @@ pub mod atomic;
 pub mod certificates;
 pub mod claim;
 pub mod empty_dir;
+pub mod exclusive;
 pub mod host_path;
 mod nfs;
 pub mod owner;
@@ -352,7 +353,8 @@ fn remove_volumes(root: &Path, pod_uid: &str) -> io::Result<()> {
     unmount_all(&folder)?;
     // A mount that was begun long ago may come through at this moment: only an empty folder goes, and with it the place for that mount.
     remove_levels(&paths::volume(root, pod_uid, nfs::PLUGIN, ""), 1)?;
-    gone(&volumes, std::fs::remove_dir_all(&volumes))
+    gone(&volumes, std::fs::remove_dir_all(&volumes))?;
+    remove_levels(&exclusive::directory(root, pod_uid), 1)
 }
 
 fn gone(folder: &Path, removed: io::Result<()>) -> io::Result<()> {

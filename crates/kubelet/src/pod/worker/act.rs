@@ -79,7 +79,7 @@ impl Worker {
             return Err(Next::Wait(RETRY));
         }
         drop(shield);
-        self.prepare_devices(pod, runtime.ready_sandbox().is_some()).await?;
+        self.prepare_devices(pod, runtime).await?;
         let errors;
         (self.mounted, errors) = volumes::set_up(&self.context, pod, &self.mounted).await;
         for error in &errors {
@@ -96,12 +96,18 @@ impl Worker {
         if errors.iter().all(|error| self.mounted.get(&error.volume).is_some()) { Ok(()) } else { Err(Next::Wait(SHORT_RETRY)) }
     }
 
-    async fn prepare_devices(&self, pod: &Pod, has_sandbox: bool) -> Result<(), Next> {
+    async fn prepare_devices(&self, pod: &Pod, runtime: &RuntimePod) -> Result<(), Next> {
+        let has_sandbox = runtime.ready_sandbox().is_some();
         if let Err(cause) = claims::prepare(&self.context, pod, has_sandbox).await {
             tracing::warn!(pod = described(pod), cause, "cannot prepare the devices of the pod's claims");
             let note = format!("Failed to prepare dynamic resources: {cause}");
             self.context.event(pod, None, EventType::Warning, "FailedPrepareDynamicResources", note);
             return Err(Next::Wait(SHORT_RETRY));
+        }
+        if let Err(blocked) = self.context.devices.check_checkpoints(pod, runtime.has_running()) {
+            self.context.event(pod, None, EventType::Warning, "DamagedCheckpoint", blocked.to_string());
+            // A running pod still needs its tokens renewed.
+            return if matches!(blocked, devices::Blocked::Own(_)) { Ok(()) } else { Err(Next::Wait(SHORT_RETRY)) };
         }
         if let Err(cause) = devices::allocate(&self.context, pod).await {
             let message = format!("Pod was rejected: Allocate failed due to {cause}, which is unexpected");

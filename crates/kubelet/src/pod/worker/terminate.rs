@@ -5,10 +5,18 @@ use std::time::Duration;
 
 use api::core::v1::Pod;
 
-use super::{Desired, Next, Phase, SHORT_RETRY, Worker};
+use super::{Desired, Next, Phase, SHORT_RETRY, Shared, Worker};
 use crate::context::Context;
 use crate::pod::{described, is_static, kill, sandbox_config, uid};
-use crate::{run_blocking, runtime};
+use crate::{files, paths, run_blocking, runtime};
+
+/// Continues an eviction, preemption or shutdown that a previous kubelet began. Otherwise the pod's containers would be restarted.
+pub async fn resume_termination(context: &Context, shared: &Shared) {
+    let path = paths::verdict(&context.settings.root_dir, uid(&shared.pod()));
+    if let Ok(Some((verdict, grace))) = run_blocking(move || files::restore(&path)).await {
+        shared.stop_with(verdict, grace);
+    }
+}
 
 impl Worker {
     pub(super) async fn terminate(&mut self, desired: &Desired) -> Next {
@@ -18,6 +26,9 @@ impl Worker {
             Ok(runtime) => runtime,
             Err(next) => return next,
         };
+        if runtime.has_running() {
+            self.save_verdict(desired).await;
+        }
         self.prober.sync(pod, &runtime);
         if !desired.removed {
             self.publish(pod, &runtime);
@@ -44,14 +55,25 @@ impl Worker {
         };
         self.prober.stop();
         self.terminal = true;
-        self.shared.end();
         crate::devices::release(&self.context, uid(pod));
         self.context.cpus.release(uid(pod)).await;
         if !desired.removed {
             self.publish(pod, &runtime);
         }
+        // After the final status, which a node shutdown flushes as soon as all pods have ended.
+        self.shared.end();
         self.phase = Phase::Terminated;
         Next::Again
+    }
+
+    /// The API learns the verdict only after the containers have stopped. A failure is not fatal: pods must be evicted from a full disk.
+    async fn save_verdict(&self, desired: &Desired) {
+        let Some(verdict) = desired.verdict.clone().filter(|_| self.verdict.is_some() && !is_static(&desired.pod)) else { return };
+        let path = paths::verdict(&self.context.settings.root_dir, uid(&desired.pod));
+        let _shield = self.context.shields.raise(uid(&desired.pod)).await;
+        if let Err(error) = run_blocking(move || files::checkpoint(&path, &serde_json::to_vec(&verdict)?)).await {
+            tracing::warn!(pod = described(&desired.pod), %error, "cannot checkpoint the reason for stopping a pod");
+        }
     }
 
     /// Load balancers drain a terminating pod by its readiness, so the status stays current throughout the grace period.
@@ -70,7 +92,7 @@ impl Worker {
     async fn release(&self, desired: &Desired) -> Result<(), Next> {
         let pod = &desired.pod;
         if self.context.claims.needs_unprepare(uid(pod)) {
-            let unprepared = crate::claims::unprepare(&self.context, uid(pod)).await;
+            let unprepared = crate::claims::unprepare(&self.context, pod).await;
             if !desired.removed {
                 self.publish(pod, &self.shared.runtime());
             }
@@ -158,7 +180,7 @@ impl Worker {
 
 fn remove_dirs(context: &Context, pod: &Pod) {
     let logs = sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod);
-    for folder in [crate::paths::pod(&context.settings.root_dir, uid(pod)), logs] {
+    for folder in [paths::pod(&context.settings.root_dir, uid(pod)), logs] {
         match std::fs::remove_dir_all(&folder) {
             Ok(()) => {}
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
