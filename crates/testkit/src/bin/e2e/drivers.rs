@@ -1,6 +1,7 @@
 //! Volumes and devices of others: a CSI driver and a device plugin, played by this program. The test plays the driver's sidecars (provisioner, attacher,
 //! resizer) with kubectl, as they talk to the API alone.
 
+mod checkpoints;
 mod dra;
 mod errors;
 mod uncertain;
@@ -20,6 +21,7 @@ pub const TESTS: &[Test] = &[
     ("drivers::a_pod_gets_a_gpu", devices),
     ("drivers::a_claim_has_a_device", claims),
     ("drivers::uncertain_volumes_and_devices", uncertain::run),
+    ("drivers::damaged_checkpoints", checkpoints::run),
     ("drivers::csi_errors_and_mount_group", errors::run),
     ("drivers::life_of_a_dra_driver", dra::run),
     ("drivers::extended_resource_without_a_plugin", extended_resource),

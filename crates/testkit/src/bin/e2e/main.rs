@@ -28,6 +28,7 @@ mod failures;
 mod file_limit;
 mod graceful;
 mod guides;
+mod hardening;
 mod hollow;
 mod image_store;
 mod images;
@@ -190,6 +191,7 @@ fn apart() -> Vec<Test> {
         drivers::TESTS,
         resize::TESTS,
         termination::TESTS,
+        hardening::TESTS,
         charts::TESTS,
     ]
     .concat()

@@ -28,6 +28,7 @@ pub fn run(binary: &Path) -> Result<()> {
     ctr(&node, &["images", "push", "--plain-http", "localhost:5000/team/app:1"])?;
     image(&node, &["rm", "localhost:5000/team/app:1"])?;
     start_pods(&node, &[pulling("localhost", "localhost:5000/team/app:1")])?;
+    cached_private_images_need_credentials(&node)?;
     let (pause, first) = (ctr(&node, &["images", "ls", "name==oxikube.io/pause:1"])?, containerd_pid(&node)?);
 
     configure(&node)?;
@@ -171,6 +172,31 @@ fn every_source_works(node: &Cluster) -> Result<()> {
     let lowest_port = node.exec("all", &["/bin/busybox", "cat", "/proc/sys/net/ipv4/ip_unprivileged_port_start"])?;
     ensure!(lowest_port.trim() == "0", "the drop-in applies: {lowest_port}");
     Ok(())
+}
+
+fn cached_private_images_need_credentials(node: &Cluster) -> Result<()> {
+    let (pushed, private) = ("localhost:5000/team/private:1", "localhost:5001/team/private:1");
+    image(node, &["load", "--local", &build(node, pushed, "private")?])?;
+    ctr(node, &["images", "push", "--plain-http", pushed])?;
+    image(node, &["rm", pushed])?;
+    let with_secret = |name: &str, password: &str, policy: &str| {
+        let login = ["--docker-server=localhost:5001", "--docker-username=user", "--docker-password", password];
+        node.kubectl(&[&["create", "secret", "docker-registry", name], &login[..]].concat())?;
+        let mut pod = pod(name, "node-1", private, policy);
+        pod["spec"]["imagePullSecrets"] = json!([{"name": name}]);
+        anyhow::Ok(pod)
+    };
+    start_pods(node, &[with_secret("puller", "secret", "IfNotPresent")?])?;
+    let by_digest = node.jsonpath(&["pod", "puller"], "{.status.containerStatuses[0].imageID}")?;
+    node.apply(&pod("stranger", "node-1", &by_digest, "Never").to_string())?;
+    node.apply(&with_secret("guesser", "wrong", "IfNotPresent")?.to_string())?;
+    start_pods(node, &[with_secret("copier", "secret", "Never")?])?;
+    crate::hardening::wait_event(node, "stranger", "not present with pull policy of Never")?;
+    crate::hardening::wait_event(node, "guesser", "Failed to pull image")?;
+    // Loading the image gives it to every pod.
+    image(node, &["load", "--local", &node.host.path("image-private/image.tar").display().to_string()])?;
+    start_pods(node, &[pod("anyone", "node-1", pushed, "Never")])?;
+    node.kubectl(&["delete", "pod", "puller", "stranger", "guesser", "copier", "anyone"]).map(drop)
 }
 
 fn runtime_classes_select_their_binary(node: &Cluster) -> Result<()> {
