@@ -1,5 +1,6 @@
 //! What to do when the node runs short of something: conditions, and pods to stop (pkg/kubelet/eviction). The choices are pure.
 
+mod purge;
 pub mod thresholds;
 
 use std::cmp::Reverse;
@@ -70,9 +71,11 @@ impl Manager {
     pub async fn run(mut self) {
         let mut ticks = tokio::time::interval(PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut purge = purge::Purge::new(self.context.settings.trash.clone());
         loop {
             ticks.tick().await;
-            let signals = self.signals().await;
+            let mut signals = self.signals().await;
+            purge.run(&self.context.settings.eviction, &mut signals).await;
             let (now, settings) = (base::clock::monotonic(), &self.context.settings);
             let crossed = self.watch.look(&settings.eviction, &signals, now);
             let transition = settings.config.eviction_pressure_transition_period;

@@ -100,6 +100,9 @@ pub struct Options {
     pub image_credential_provider_bin_dir: Option<PathBuf>,
     #[arg(skip)]
     pub image_receiver: Option<std::sync::Arc<dyn ImageReceiver>>,
+    /// Emptied before disk pressure is reported or relieved.
+    #[arg(skip)]
+    pub trash: Option<trash::Trash>,
     /// Flags that are fields of the KubeletConfiguration too.
     #[command(flatten)]
     pub given: Given,
@@ -135,6 +138,7 @@ pub struct Settings {
     pub shutdown: Vec<Stage>,
     pub credentials: Plugins,
     pub image_receiver: Option<std::sync::Arc<dyn ImageReceiver>>,
+    pub trash: Option<trash::Trash>,
     pub cpu_wishes: Wishes,
     /// CPUs that are not for pods, where they are told one by one.
     pub reserved_cpus: Option<CpuSet>,
@@ -211,6 +215,7 @@ impl Options {
             reserved_cpus: validation::reserved_cpus(&config).map_err(invalid)?,
             credentials: self.credentials(&features).map_err(invalid)?,
             image_receiver: self.image_receiver.clone(),
+            trash: self.trash.clone(),
             static_pod_url: url::target(&config.static_pod_url, &config.static_pod_url_header).map_err(invalid)?,
             config,
             effective,

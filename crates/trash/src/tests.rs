@@ -37,7 +37,8 @@ impl Drop for Mounted {
 
 #[test]
 fn any_depth_is_removed_and_no_link_is_followed() {
-    let root = tempfile::tempdir().unwrap();
+    // A disk that is mounted with `discard` takes milliseconds per directory.
+    let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let at = |name: &str| root.path().join(name);
     write(at("outside/file"), 1);
     write(at("tree/file"), 1);

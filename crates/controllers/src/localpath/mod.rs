@@ -11,6 +11,7 @@ use base::Tasks;
 use client::{Api, Client, EventType, Informer, Informers, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 use prometheus_client::registry::Registry;
+use trash::Trash;
 
 use crate::frame::{Controller, Error, Metrics, Next, Result, run};
 use plan::{Location, Removal};
@@ -18,6 +19,8 @@ use plan::{Location, Removal};
 /// A key with a namespace is a claim, one without is a volume.
 pub struct LocalPath {
     place: Location,
+    /// Without one, the directories of released volumes are deleted at once.
+    trash: Option<Trash>,
     claims: Informer<PersistentVolumeClaim>,
     volumes: Informer<PersistentVolume>,
     classes: Informer<StorageClass>,
@@ -28,9 +31,15 @@ pub struct LocalPath {
 impl LocalPath {
     /// Serves the claims of pods on `node` with folders below `folder`, until the tasks are stopped.
     pub fn start(client: Client, node: &str, folder: PathBuf, tasks: &Tasks) {
+        Self::start_with_trash(client, node, folder, None, tasks);
+    }
+
+    /// The caller keeps the trash within its limits.
+    pub fn start_with_trash(client: Client, node: &str, folder: PathBuf, trash: Option<Trash>, tasks: &Tasks) {
         let informers = Informers::new(client.clone(), tasks.clone());
         let provisioner = Self {
             place: Location { node: node.into(), folder },
+            trash,
             claims: informers.of(),
             volumes: informers.of(),
             classes: informers.of(),
@@ -57,6 +66,7 @@ impl LocalPath {
         let note = format!("External provisioner is provisioning volume for claim \"{key}\"");
         self.recorder.event(&about, EventType::Normal, "Provisioning", "", note);
         let Some(folder) = plan::folder(&volume, &self.place) else { return Ok(()) };
+        self.recover(&volume).await?;
         let made = folder.clone();
         blocking(move || make(&made)).await?;
         let api = Api::<PersistentVolume>::all(self.client.clone());
@@ -74,6 +84,32 @@ impl LocalPath {
         Ok(())
     }
 
+    /// The record is the PersistentVolume, which has the claim's name, UID, class, size and access modes.
+    async fn discard(&self, volume: &PersistentVolume, directory: PathBuf) -> Result<()> {
+        tracing::info!(directory = %directory.display(), to_trash = self.trash.is_some(), "removing a volume whose claim is gone");
+        let (trash, mut owner, now) = (self.trash.clone(), volume.clone(), base::clock::now());
+        owner.metadata.managed_fields = None;
+        let discard = move || match trash {
+            Some(trash) => trash.put(&directory, serde_json::to_value(&owner)?, now).map_err(std::io::Error::other),
+            None => trash::remove(&directory).map_err(std::io::Error::other),
+        };
+        blocking(discard).await.inspect_err(|error| {
+            self.recorder.event(&client::object_ref(volume), EventType::Warning, "VolumeFailedDelete", "", error.to_string());
+        })
+    }
+
+    /// A restore of the datastore can bring back a volume whose directory is in the trash.
+    async fn recover(&self, volume: &PersistentVolume) -> Result<()> {
+        let (Some(trash), Some(directory)) = (self.trash.clone(), plan::folder(volume, &self.place)) else { return Ok(()) };
+        blocking(move || {
+            if trash.recover(&directory).map_err(std::io::Error::other)? {
+                tracing::info!(directory = %directory.display(), "recovered a volume from the trash");
+            }
+            Ok(())
+        })
+        .await
+    }
+
     async fn remove(&self, volume: &PersistentVolume, removal: Removal) -> Result<()> {
         let api = Api::<PersistentVolume>::all(self.client.clone());
         let name = client::key_of(volume).name;
@@ -82,12 +118,7 @@ impl LocalPath {
             return Ok(());
         }
         if let Removal::WithData(folder) = removal {
-            tracing::info!(volume = name, folder = %folder.display(), "removing a directory whose claim is gone");
-            blocking(move || match std::fs::remove_dir_all(folder) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-                _ => Ok(()),
-            })
-            .await?;
+            self.discard(volume, folder).await?;
         }
         if volume.metadata.deletion_timestamp.is_none() {
             // Our finalizer keeps it until the next look.
@@ -141,10 +172,10 @@ impl Controller for LocalPath {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
         if key.namespace.is_empty() {
-            if let Some(volume) = self.volumes.get_key(key)
-                && let Some(removal) = plan::removal(&volume, &self.place)
-            {
-                self.remove(&volume, removal).await?;
+            let Some(volume) = self.volumes.get_key(key) else { return Ok(Next::Done) };
+            match plan::removal(&volume, &self.place) {
+                Some(removal) => self.remove(&volume, removal).await?,
+                None => self.recover(&volume).await?,
             }
         } else if let Some(claim) = self.claims.get_key(key).filter(|claim| plan::is_ours(claim, &self.place)) {
             self.provision(&claim, key).await?;
@@ -164,7 +195,7 @@ mod tests {
         let informers = |events: Option<String>| Informers::new(Script::new(events).client(), Tasks::new());
         let (client, place) = (Script::new([response]).client(), Location { node: "n".into(), folder: PathBuf::new() });
         let (claims, volumes, classes) = (informers(None).of(), informers(Some(volume_events)).of(), informers(None).of());
-        LocalPath { place, claims, volumes, classes, recorder: Recorder::new(client.clone(), "test", ""), client }
+        LocalPath { place, trash: None, claims, volumes, classes, recorder: Recorder::new(client.clone(), "test", ""), client }
     }
 
     #[tokio::test(start_paused = true)]

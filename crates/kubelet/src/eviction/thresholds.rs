@@ -38,6 +38,20 @@ pub struct Threshold {
     pub grace: Option<Duration>,
 }
 
+/// What must be available on a disk of this capacity, so that none of the `thresholds` is crossed.
+pub fn disk_reserve<'t>(thresholds: impl IntoIterator<Item = &'t Threshold>, capacity: trash::Amount) -> trash::Amount {
+    let mut reserve = trash::Amount::default();
+    for threshold in thresholds {
+        let (highest, whole) = match threshold.signal.split_once("fs.") {
+            Some((_, "available")) => (&mut reserve.bytes, capacity.bytes),
+            Some(_) => (&mut reserve.inodes, capacity.inodes),
+            None => continue,
+        };
+        *highest = info::threshold(&threshold.limit, whole).unwrap_or(0).max(*highest);
+    }
+    reserve
+}
+
 /// The hard and soft thresholds. Refuses a signal or a value that would never be compared with anything.
 pub fn read(config: &KubeletConfiguration) -> Result<Vec<Threshold>, String> {
     let known = |field: &str, signal: &str| {
