@@ -1,4 +1,4 @@
-//! Names of stored backups, and retention. A name says all that listing and retention need, so neither opens or decrypts a backup.
+//! Names of stored backups. A name says all that a listing needs, so it opens and decrypts no backup.
 
 use std::fmt;
 use std::fs;
@@ -38,7 +38,7 @@ impl Trigger {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
     pub trigger: Trigger,
-    /// Identifies node and cluster, so that those sharing a directory or bucket never delete each other's backups.
+    /// Identifies node and cluster among those that share a directory or bucket.
     pub origin: String,
     pub created: Timestamp,
     pub encrypted: bool,
@@ -74,17 +74,6 @@ pub struct Entry {
     pub bytes: u64,
 }
 
-/// The backups that `latest` makes obsolete when `retention` of its kind are kept. Only automatic backups expire, and `latest` never does, even if
-/// the clock has gone back.
-pub(crate) fn expired(mut entries: Vec<Entry>, latest: &Name, retention: usize) -> Vec<Entry> {
-    let is_automatic = matches!(latest.trigger, Trigger::Scheduled | Trigger::Upgrade);
-    let is_same_series = |name: &Name| name.trigger == latest.trigger && name.origin == latest.origin;
-    entries.retain(|entry| is_automatic && is_same_series(&entry.name) && entry.name.to_string() != latest.to_string());
-    entries.sort_by_key(|entry| entry.name.created);
-    entries.truncate((entries.len() + 1).saturating_sub(retention));
-    entries
-}
-
 fn file_names(dir: &Path) -> Result<Vec<String>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -101,14 +90,10 @@ pub fn list(dir: &Path) -> Result<Vec<Entry>> {
     Ok(file_names(dir)?.into_iter().filter_map(entry).collect())
 }
 
-/// Applies retention to a directory after `latest` was saved there, and removes what interrupted backups left.
-pub fn prune(dir: &Path, latest: &Name, retention: usize) -> Result<()> {
-    for entry in expired(list(dir)?, latest, retention) {
-        let path = dir.join(entry.name.to_string());
-        fs::remove_file(&path).at(&path)?;
-    }
+/// Removes what interrupted backups of `origin` left.
+pub fn remove_partial(dir: &Path, origin: &str) -> Result<()> {
     let is_partial =
-        |file: &&String| file.strip_suffix(&format!(".{PARTIAL}")).and_then(Name::parse).is_some_and(|name| name.origin == latest.origin);
+        |file: &&String| file.strip_suffix(&format!(".{PARTIAL}")).and_then(Name::parse).is_some_and(|name| name.origin == origin);
     file_names(dir)?.iter().filter(is_partial).try_for_each(|file| match remove_abandoned(&dir.join(file)) {
         Err(Error::Busy(_)) => Ok(()),
         removed => removed,
@@ -120,26 +105,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retention_deletes_only_the_oldest_of_the_same_series() {
+    fn only_own_partial_files_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let kept = [
-            "manual_a_2020-01-01T000000Z.tar.gz",
-            "manual_a_2020-01-02T000000Z.tar.gz",
-            "notes.partial",
-            "pre-upgrade_a_2020-01-01T000000Z.tar.gz",
-            "scheduled_a_2019-01-01T000000Z.tar.gz",
-            "scheduled_a_2026-01-03T000000Z.tar.gz.age",
-            "scheduled_b_2020-01-01T000000Z.tar.gz",
-        ];
-        let deleted =
-            ["01T000000Z.tar.gz", "02T000000Z.tar.gz.age", "04T000000Z.tar.gz.partial"].map(|end| format!("scheduled_a_2026-01-{end}"));
-        for file in kept.into_iter().chain(deleted.iter().map(String::as_str)) {
-            fs::write(dir.path().join(file), "").unwrap();
-        }
-        prune(dir.path(), &Name::parse(kept[1]).unwrap(), 1).unwrap();
-        prune(dir.path(), &Name::parse(kept[4]).unwrap(), 2).unwrap();
-        let mut left = file_names(dir.path()).unwrap();
-        left.sort();
-        assert_eq!(left, kept);
+        let files =
+            ["a_2026-01-04T000000Z.tar.gz.partial", "a_2026-01-03T000000Z.tar.gz", "b_2026-01-04T000000Z.tar.gz.partial", "a.partial"]
+                .map(|end| dir.path().join(format!("scheduled_{end}")));
+        files.iter().for_each(|file| fs::write(file, "").unwrap());
+        remove_partial(dir.path(), "a").unwrap();
+        assert_eq!(files.map(|file| file.exists()), [false, true, true, true]);
     }
 }

@@ -3,12 +3,23 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::human_bytes;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{path}: {cause}", path = path.display())]
     Io { path: PathBuf, cause: io::Error },
+    #[error(
+        "not enough space for {}: at least {} more are needed, {} are free, and {} must stay free",
+        path.display(), human_bytes(*needed), human_bytes(*available), human_bytes(*reserve)
+    )]
+    NoSpace { path: PathBuf, needed: u64, available: u64, reserve: u64 },
+    #[error("not enough free inodes for {}", .0.display())]
+    NoInodes(PathBuf),
+    #[error(transparent)]
+    Disk(#[from] trash::Error),
     #[error("another backup is being written to {}", .0.display())]
     Busy(PathBuf),
     #[error("this is not an oxikube backup (for an etcd snapshot, see `oxikube migrate --help`)")]
@@ -34,6 +45,15 @@ pub enum Error {
     S3Settings(String),
     #[error("S3 request for {target} failed: {reason}")]
     S3 { target: String, reason: String },
+}
+
+impl Error {
+    pub fn is_out_of_space(&self) -> bool {
+        match self {
+            Self::Io { cause, .. } => matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded),
+            _ => matches!(self, Self::NoSpace { .. }),
+        }
+    }
 }
 
 /// Adds the path to an I/O error.

@@ -16,6 +16,7 @@ pub(crate) const MANIFEST: &str = "manifest.json";
 pub(crate) const FILES: &str = "files";
 pub(crate) const SNAPSHOT: &str = "etcd.db";
 pub(crate) const VOLUMES: &str = "volumes";
+pub(crate) const TAR_BLOCK: u64 = 512;
 /// Files are held in memory.
 const MAX_FILES_MIB: u64 = 48;
 
@@ -28,11 +29,21 @@ pub struct Manifest {
     pub node: String,
     pub config_dir: PathBuf,
     pub data_dir: PathBuf,
+    /// The volumes directory was on another mount than the data directory.
+    #[serde(default)]
+    pub separate_volumes: bool,
 }
 
 impl Manifest {
     pub fn new(node: &str, config_dir: &Path, data_dir: &Path) -> Self {
-        Self { format: FORMAT, created: base::clock::now(), node: node.into(), config_dir: config_dir.into(), data_dir: data_dir.into() }
+        Self {
+            format: FORMAT,
+            created: base::clock::now(),
+            node: node.into(),
+            config_dir: config_dir.into(),
+            data_dir: data_dir.into(),
+            separate_volumes: false,
+        }
     }
 }
 

@@ -10,7 +10,9 @@ mod error;
 mod format;
 mod progress;
 mod read;
+pub mod retention;
 pub mod s3;
+mod space;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -20,5 +22,7 @@ pub use encryption::{Identities, Recipients};
 pub use error::{AtPath, Error, Result};
 pub use format::{Files, Manifest, SavedFile};
 pub use progress::{Progress, human_bytes};
-pub use read::{Contents, Destination, read};
+pub use read::{Contents, Destination, Scratch, read};
+pub use space::require_space;
+pub use volumes::VolumeReport;
 pub use write::{Request, Saved, save};

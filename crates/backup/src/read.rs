@@ -1,4 +1,4 @@
-//! Reads an archive to its last byte, checks it, and optionally extracts it into a scratch directory. Writes nowhere else.
+//! Reads an archive to its last byte, checks it, and optionally extracts it into scratch directories. Writes nowhere else.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -12,31 +12,39 @@ use sha2::{Digest, Sha256};
 use crate::encryption::AGE_MAGIC;
 use crate::format::{FILES, FORMAT, MANIFEST, SNAPSHOT, VOLUMES};
 use crate::progress::Counted;
-use crate::{AtPath, Error, Files, Identities, Manifest, Progress, Result, SavedFile};
+use crate::volumes::extract::Extractor;
+use crate::{AtPath, Error, Files, Identities, Manifest, Progress, Result, SavedFile, VolumeReport};
 
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 const SHA256_BYTES: usize = 32;
 
-/// An existing, empty directory that receives the large parts of an archive.
-pub struct Destination {
+pub struct Scratch {
     pub path: PathBuf,
-    /// Extracting volumes needs root, because their files keep their owners.
-    pub with_volumes: bool,
+    /// What must stay free on its disk.
+    pub reserve: trash::Amount,
+}
+
+/// Where the large parts of an archive go.
+pub struct Destination {
+    /// An existing, empty directory. It needs room for the snapshot, and for the datastore that is built from it.
+    pub datastore: Scratch,
+    /// Created if the backup has volumes. Extracting them needs root, because their files keep their owners.
+    pub volumes: Option<Scratch>,
 }
 
 impl Destination {
-    pub fn new(path: PathBuf) -> Self {
-        Self { path, with_volumes: true }
+    pub fn without_volumes(path: PathBuf) -> Self {
+        Self { datastore: Scratch { path, reserve: trash::Amount::default() }, volumes: None }
     }
 
     pub fn snapshot(&self) -> PathBuf {
-        self.path.join(SNAPSHOT)
+        self.datastore.path.join(SNAPSHOT)
     }
 
-    /// Exists only if the backup has volumes.
-    pub fn volumes(&self) -> PathBuf {
-        self.path.join(VOLUMES)
+    /// The directory of the extracted volumes, if there are any.
+    pub fn extracted_volumes(&self) -> Option<PathBuf> {
+        Some(self.volumes.as_ref()?.path.join(VOLUMES)).filter(|path| path.exists())
     }
 }
 
@@ -45,7 +53,8 @@ pub struct Contents {
     pub manifest: Manifest,
     pub files: Files,
     pub snapshot_bytes: u64,
-    pub volumes: usize,
+    pub volumes: VolumeReport,
+    pub volume_bytes: u64,
 }
 
 fn damaged(cause: impl ToString) -> Error {
@@ -84,10 +93,18 @@ fn read_archive(input: &mut dyn Read, destination: Option<&Destination>) -> Resu
     if *first.path_bytes() != *MANIFEST.as_bytes() {
         return Err(Error::NotABackup);
     }
-    let mut contents = Contents { manifest: read_manifest(first)?, files: Files::default(), snapshot_bytes: 0, volumes: 0 };
+    let mut contents = Contents {
+        manifest: read_manifest(first)?,
+        files: Files::default(),
+        snapshot_bytes: 0,
+        volumes: VolumeReport::default(),
+        volume_bytes: 0,
+    };
+    let mut volumes = Extractor::new(destination.and_then(|destination| destination.volumes.as_ref()));
     for entry in entries {
-        read_entry(entry.map_err(damaged)?, &mut contents, destination)?;
+        read_entry(entry.map_err(damaged)?, &mut contents, &mut volumes, destination)?;
     }
+    (contents.volumes, contents.volume_bytes) = volumes.finish();
     // gzip's checksum and age's final tag follow the end of the tar file.
     io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(damaged)?;
     if contents.snapshot_bytes == 0 {
@@ -108,7 +125,12 @@ fn read_manifest(entry: impl Read) -> Result<Manifest> {
     }
 }
 
-fn read_entry(mut entry: tar::Entry<'_, impl Read>, contents: &mut Contents, destination: Option<&Destination>) -> Result<()> {
+fn read_entry(
+    mut entry: tar::Entry<'_, impl Read>,
+    contents: &mut Contents,
+    volumes: &mut Extractor<'_>,
+    destination: Option<&Destination>,
+) -> Result<()> {
     let name = entry.path().map_err(damaged)?.into_owned();
     let kind = entry.header().entry_type();
     let unexpected = || Err(damaged(format!("unexpected entry {name:?}")));
@@ -116,13 +138,12 @@ fn read_entry(mut entry: tar::Entry<'_, impl Read>, contents: &mut Contents, des
         return unexpected();
     }
     if name.starts_with(VOLUMES) {
-        contents.volumes += usize::from(kind.is_dir() && name.iter().count() == 2);
-        if let Some(destination) = destination.filter(|destination| destination.with_volumes) {
-            // Refuses to write through a link that leaves the directory.
-            entry.unpack_in(&destination.path).map_err(with_causes).at(&name)?;
-        }
+        volumes.entry(entry, &name)?;
     } else if kind.is_file() && name == Path::new(SNAPSHOT) {
         contents.snapshot_bytes = entry.size();
+        if let Some(Destination { datastore, .. }) = destination {
+            crate::require_space(&datastore.path, entry.size().saturating_mul(2), datastore.reserve)?;
+        }
         read_snapshot(&mut entry, contents.snapshot_bytes, destination.map(Destination::snapshot))?;
     } else if let (true, Ok(path)) = (kind.is_file(), name.strip_prefix(FILES)) {
         contents.files.check_room(path, entry.size())?;
@@ -133,12 +154,6 @@ fn read_entry(mut entry: tar::Entry<'_, impl Read>, contents: &mut Contents, des
         return unexpected();
     }
     Ok(())
-}
-
-/// tar's own message omits why it failed, such as a full disk.
-fn with_causes(error: io::Error) -> io::Error {
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-    io::Error::other(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
 }
 
 fn read_snapshot(entry: &mut dyn Read, bytes: u64, copy_to: Option<PathBuf>) -> Result<()> {

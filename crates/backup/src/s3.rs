@@ -12,7 +12,7 @@ use outbound::{Blocking, BodyReader, Client, Redirects};
 use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 
-use crate::catalog::{self, Entry, Name};
+use crate::catalog::{Entry, Name};
 use crate::{AtPath, Error, Progress, Result};
 
 pub const SCHEME: &str = "s3://";
@@ -124,12 +124,8 @@ impl Location {
         }
     }
 
-    /// Applies retention to this prefix after `latest` was uploaded.
-    pub fn prune(&self, latest: &Name, retention: usize) -> Result<()> {
-        for entry in catalog::expired(self.list()?, latest, retention) {
-            self.send(&self.bucket.delete_object(Some(&self.credentials), &format!("{}{}", self.prefix(), entry.name)), &[])?;
-        }
-        Ok(())
+    pub fn delete(&self, name: &Name) -> Result<()> {
+        self.send(&self.bucket.delete_object(Some(&self.credentials), &format!("{}{name}", self.prefix())), &[]).map(drop)
     }
 
     fn prefix(&self) -> String {

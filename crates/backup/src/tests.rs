@@ -1,13 +1,14 @@
 //! Archives written from real datastores and read back.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use age::secrecy::ExposeSecret;
 use etcd::snapshot::{Freshness, SnapshotFile, Source};
 use store::{Engine, EngineOptions, KeyRange, Kv, KvError, PutRequest, RangeRequest};
 use tokio::runtime::Runtime;
+use trash::Amount;
 
 use super::*;
 
@@ -25,7 +26,14 @@ async fn fill(engine: &Engine) {
 fn request(dir: &Path, datastore: Source) -> Request {
     let mut files = Files::default();
     files.insert(dir.join("long-".repeat(30)).join("ca.key"), "key");
-    Request { manifest: Manifest::new("node", dir, dir), files, datastore, volumes: None, recipients: Recipients::default() }
+    Request {
+        manifest: Manifest::new("node", dir, dir),
+        files,
+        datastore,
+        volumes: None,
+        recipients: Recipients::default(),
+        reserve: Amount::default(),
+    }
 }
 
 fn stopped_datastore(dir: &Path) -> Request {
@@ -48,9 +56,14 @@ fn verify(mut bytes: &[u8], identities: &Identities) -> Result<Contents> {
     read(&mut bytes, None, identities, None, &mut quiet())
 }
 
+fn destination(dir: &Path, reserved_bytes: u64) -> Destination {
+    let volumes = Some(Scratch { path: dir.into(), reserve: Amount { bytes: reserved_bytes, inodes: 0 } });
+    Destination { volumes, ..Destination::without_volumes(dir.into()) }
+}
+
 fn assert_restores(request: &Request) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let (destination, store) = (Destination::new(dir.path().into()), dir.path().join("store"));
+    let (destination, store) = (destination(dir.path(), 0), dir.path().join("store"));
     let contents = read(&mut &archive(request)[..], None, &Identities::default(), Some(&destination), &mut quiet()).unwrap();
     assert!(contents.manifest == request.manifest && contents.files == request.files);
     datastore::restore(&SnapshotFile::open(&destination.snapshot()).unwrap(), &store, &|key| key != b"/skipped", &mut quiet()).unwrap();
@@ -115,6 +128,95 @@ fn volumes_keep_modes_and_links_and_links_are_not_followed() {
     assert!(restored.join("empty").is_dir());
 }
 
+fn with_volumes(dir: &Path, files: &[&str]) -> Request {
+    for path in files.iter().map(|file| dir.join("volumes").join(file)) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "rows").unwrap();
+    }
+    Request { volumes: Some(dir.join("volumes")), ..stopped_datastore(dir) }
+}
+
+fn attribute(path: &Path, name: &str) -> Option<Vec<u8>> {
+    let mut value = [0; 100];
+    rustix::fs::getxattr(path, name, &mut value).ok().map(|length| value[..length].to_vec())
+}
+
+#[test]
+fn holes_and_link_targets_survive_here_and_in_gnu_tar() {
+    let (dir, by_tar) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (request, volume) = (with_volumes(dir.path(), &["a/dense"]), dir.path().join("volumes/a"));
+    // Around the capacities of the header and of an extension block; odd counts end in data, even ones in a hole.
+    let (counts, offset) = ([0_u64, 3, 4, 24, 25, 60], |index: u64| (index << 32) + 5000);
+    for count in counts {
+        let file = fs::File::create(volume.join(count.to_string())).unwrap();
+        file.set_len(if count % 2 == 0 { 1 << 40 } else { 0 }).unwrap();
+        (0..count).for_each(|index| file.write_all_at(&(!index).to_le_bytes(), offset(index)).unwrap());
+    }
+    let targets = [("short", "a//b/./".to_owned()), ("long", "/./".repeat(90))];
+    targets.iter().for_each(|(name, target)| symlink(target, volume.join(name)).unwrap());
+    let extracted = assert_restores(&request);
+    let tar = std::process::Command::new("tar").arg("xf").arg(dir.path().join("backup")).current_dir(&by_tar).output().unwrap();
+    assert!(tar.status.success(), "{tar:?}");
+    for restored in [extracted.path(), by_tar.path()].map(|root| root.join("volumes/a")) {
+        assert!(trash::usage(&restored).unwrap().bytes < 300 << 20);
+        for count in counts {
+            let (file, mut data) = (fs::File::open(restored.join(count.to_string())).unwrap(), [0; 8]);
+            assert_eq!(file.metadata().unwrap().len(), volume.join(count.to_string()).metadata().unwrap().len());
+            assert!((0..count).all(|index| file.read_exact_at(&mut data, offset(index)).is_ok() && data == (!index).to_le_bytes()));
+        }
+        assert!(targets.iter().all(|(name, target)| fs::read_link(restored.join(name)).unwrap().as_os_str() == target.as_str()));
+    }
+}
+
+#[test]
+fn extended_attributes_survive_and_default_acls_do_not_spread() {
+    let dir = tempfile::tempdir().unwrap();
+    let request = with_volumes(dir.path(), &["a/file"]);
+    // Owner, user 10 (a newline), group, mask and others.
+    let entries = [(1, u32::MAX), (2, 10), (4, u32::MAX), (16, u32::MAX), (32, u32::MAX)];
+    let acl: Vec<u8> =
+        std::iter::once(2).chain(entries.into_iter().flat_map(|(tag, id)| [tag | (7 << 16), id])).flat_map(u32::to_le_bytes).collect();
+    let attributes = [
+        ("volumes/a/file", "user.plain", &b"\0\xff"[..]),
+        ("volumes/a/file", "user.lines", b"\n18 path=volumes/b\n"),
+        ("volumes/a", "system.posix_acl_default", &acl),
+    ];
+    for (path, name, value) in attributes {
+        match rustix::fs::setxattr(dir.path().join(path), name, value, rustix::fs::XattrFlags::empty()) {
+            Err(rustix::io::Errno::NOTSUP) => return println!("SKIPPED: the temporary directory does not support {name}"),
+            set => set.unwrap(),
+        }
+    }
+    let extracted = assert_restores(&request);
+    for (path, name, value) in attributes {
+        assert_eq!(attribute(&extracted.path().join(path), name).as_deref(), Some(value), "{name}");
+    }
+    assert_eq!(attribute(&extracted.path().join("volumes/a/file"), "system.posix_acl_access"), None);
+}
+
+#[test]
+fn a_deep_directory_is_reported_and_the_trash_and_backups_are_left_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let deep = format!("deep/{}file", "d/".repeat(250));
+    let request = with_volumes(dir.path(), &[&deep, "deep/file", "other/file", ".trash/x", "manual_a_2020-01-01T000000Z.tar.gz"]);
+    let file = dir.path().join("volumes/backup");
+    let saved = save(&request, &file, &mut quiet()).unwrap().volumes;
+    assert_eq!((saved.count, saved.incomplete.keys().map(String::as_str).collect()), (2, vec!["deep"]));
+    let contents = verify(&fs::read(file).unwrap(), &Identities::default()).unwrap();
+    assert_eq!((contents.volumes, contents.volume_bytes), (saved, 8));
+}
+
+#[test]
+fn the_reserve_is_never_used() {
+    let (dir, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let request = with_volumes(dir.path(), &["a/file"]);
+    let extracted =
+        read(&mut &archive(&request)[..], None, &Identities::default(), Some(&destination(scratch.path(), u64::MAX)), &mut quiet());
+    assert!(extracted.is_err_and(|error| error.is_out_of_space()) && !scratch.path().join("volumes").exists());
+    let saved = save(&Request { reserve: Amount { bytes: u64::MAX, inodes: 0 }, ..request }, &dir.path().join("full"), &mut quiet());
+    assert!(matches!(saved, Err(Error::NoSpace { .. })) && !dir.path().join("full.partial").exists());
+}
+
 #[test]
 fn truncation_and_corruption_are_detected_at_every_byte() {
     let dir = tempfile::tempdir().unwrap();
@@ -153,7 +255,7 @@ fn only_a_recipient_reads_an_encrypted_backup() {
 #[test]
 fn a_backup_of_a_format_2_node_restores() {
     let dir = tempfile::tempdir().unwrap();
-    let (destination, store) = (Destination::new(dir.path().into()), dir.path().join("store"));
+    let (destination, store) = (destination(dir.path(), 0), dir.path().join("store"));
     let mut saved = &include_bytes!("../fixtures/format-2.tar.gz")[..];
     let contents = read(&mut saved, None, &Identities::default(), Some(&destination), &mut quiet()).unwrap();
     assert!(contents.files.text(&contents.manifest.data_dir.join("settings.json")).unwrap().contains("max-pods=50"));

@@ -11,11 +11,11 @@ use flate2::write::GzEncoder;
 use rustix::fs::{Mode, OFlags};
 use tar::{Builder, EntryType, Header};
 
-use crate::format::{FILES, MANIFEST, SNAPSHOT};
-use crate::{AtPath, Error, Files, Manifest, Progress, Recipients, Result, volumes};
+use crate::format::{FILES, MANIFEST, SNAPSHOT, TAR_BLOCK};
+use crate::space::Guarded;
+use crate::{AtPath, Error, Files, Manifest, Progress, Recipients, Result, VolumeReport, volumes};
 
 pub(crate) const PARTIAL: &str = "partial";
-const TAR_BLOCK: u64 = 512;
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// What goes into a backup.
@@ -26,14 +26,15 @@ pub struct Request {
     /// The directory of local-path volumes, if they are included.
     pub volumes: Option<PathBuf>,
     pub recipients: Recipients,
+    /// What must stay free on the disk that receives the backup.
+    pub reserve: trash::Amount,
 }
 
 #[derive(Debug)]
 pub struct Saved {
     pub bytes: u64,
     pub freshness: Freshness,
-    /// Files of volumes that were written to while they were copied.
-    pub changed_files: u64,
+    pub volumes: VolumeReport,
 }
 
 /// Creates or replaces `path`, with mode 0600.
@@ -47,8 +48,12 @@ pub fn save(request: &Request, path: &Path, progress: &mut Progress) -> Result<S
     if saved.is_err() {
         let _ = fs::remove_file(&partial);
     }
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = parent(path);
     saved.and_then(|saved| File::open(dir).and_then(|dir| dir.sync_all()).at(dir).map(|()| saved))
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Removes what an interrupted `save` left. A running one holds a lock on its file.
@@ -62,20 +67,29 @@ pub(crate) fn remove_abandoned(partial: &Path) -> Result<()> {
     fs::remove_file(partial).at(partial)
 }
 
-fn write_file(request: &Request, mut file: &File, path: &Path, progress: &mut Progress) -> Result<Saved> {
-    let (freshness, changed_files) = if request.recipients.is_empty() {
-        write_archive(request, &mut file, path, progress)?
+fn write_file(request: &Request, file: &File, path: &Path, progress: &mut Progress) -> Result<Saved> {
+    let own = volumes::Output { file: file.metadata().at(path)?, directory: parent(path).metadata().at(path)? };
+    let mut guarded = Guarded::new(file, path, request.reserve);
+    let written = if request.recipients.is_empty() {
+        write_archive(request, &mut guarded, &own, path, progress)
     } else {
-        let mut encrypted = request.recipients.encrypt(file)?;
-        let written = write_archive(request, &mut encrypted, path, progress)?;
-        encrypted.finish().at(path)?;
-        written
+        request.recipients.encrypt(&mut guarded).and_then(|mut encrypted| {
+            let written = write_archive(request, &mut encrypted, &own, path, progress)?;
+            encrypted.finish().at(path).map(|_| written)
+        })
     };
+    let (freshness, volumes) = guarded.refusal.map_or(written, Err)?;
     file.sync_all().at(path)?;
-    Ok(Saved { bytes: file.metadata().at(path)?.len(), freshness, changed_files })
+    Ok(Saved { bytes: file.metadata().at(path)?.len(), freshness, volumes })
 }
 
-fn write_archive(request: &Request, output: &mut dyn Write, path: &Path, progress: &mut Progress) -> Result<(Freshness, u64)> {
+fn write_archive(
+    request: &Request,
+    output: &mut dyn Write,
+    own: &volumes::Output,
+    path: &Path,
+    progress: &mut Progress,
+) -> Result<(Freshness, VolumeReport)> {
     let mut compressed = BufWriter::with_capacity(BUFFER_BYTES, GzEncoder::new(output, Compression::new(2)));
     let mut archive = Builder::new(&mut compressed as &mut dyn Write);
     append_files(&mut archive, request).at(path)?;
@@ -85,10 +99,13 @@ fn write_archive(request: &Request, output: &mut dyn Write, path: &Path, progres
         written => written?,
     };
     entry.finish().at(path)?;
-    let changed = request.volumes.as_ref().map_or(Ok(0), |dir| volumes::append(&mut archive, dir, progress))?;
+    let volumes = match request.volumes.as_ref().filter(|dir| dir.symlink_metadata().is_ok()) {
+        Some(dir) => volumes::append(&mut archive, &File::open(dir).at(dir)?, own, progress).at(path)?,
+        None => VolumeReport::default(),
+    };
     archive.into_inner().at(path)?;
     compressed.into_inner().map_err(io::IntoInnerError::into_error).and_then(GzEncoder::finish).at(path)?;
-    Ok((freshness, changed))
+    Ok((freshness, volumes))
 }
 
 fn append_files(archive: &mut Builder<&mut dyn Write>, request: &Request) -> io::Result<()> {

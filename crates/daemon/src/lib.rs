@@ -21,3 +21,4 @@ pub mod run;
 mod scheduled_backups;
 pub mod signals;
 mod supervisor;
+mod volume_trash;

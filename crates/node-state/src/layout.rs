@@ -6,7 +6,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use backup::catalog::{self, Trigger};
 use serde::{Deserialize, Serialize};
 
 /// The usual folder of a cluster's state.
@@ -20,7 +19,8 @@ const KUBELET: &str = "/var/lib/kubelet";
 /// All that a cluster makes in the folder of its state, and in that of its sockets. Both may have files of others, too.
 const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containerd.toml containerd.log kubectl servers notes guest.json \
     settings.json settings.good.json settings.shared.json identity.json";
-const OF_BACKUPS: &str = "replaced restore.tmp restoring recovery.tar.gz binary.json etcd-port.foreign";
+const OF_BACKUPS: &str =
+    "replaced restore.tmp restoring recovery.tar.gz binary.json backups.json backups.lock addons.applied etcd-port.foreign";
 const IN_RUN: &str = "containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid oxikube.sock oxikube.failure oxikube.fault";
 /// Further ones in the folder of the sockets. The machine's own containerd has the same in `/run`.
 const OF_RUNTIME: &str = "containerd runc";
@@ -99,7 +99,7 @@ impl Layout {
         made.extend(present(&self.run, IN_RUN));
         if self.has_cluster() {
             made.extend(present(&self.run, "datastore").into_iter().filter(|_| self.datastore_socket().exists()));
-            made.extend(automatic_backups(&self.backups()));
+            made.extend(crate::backup_ledger::deletable(self));
             made.extend(present(&self.data, OF_BACKUPS));
             made.extend(present(&self.data, IN_DATA));
             made.extend(present(&self.data, ROTATED_LOGS));
@@ -239,6 +239,11 @@ impl Layout {
     /// The default backup directory.
     pub fn backups(&self) -> PathBuf {
         self.data.join("backups")
+    }
+
+    /// The last complete version of each add-on manifest.
+    pub fn applied_addons(&self) -> PathBuf {
+        self.data.join("addons.applied")
     }
 
     /// What restores have replaced.
@@ -405,17 +410,6 @@ pub fn remove_folder(folder: &Path) -> Result<()> {
 /// Where the manifests of such networks put plugins and configuration.
 pub fn external_cni_folders() -> NetworkFolders {
     NetworkFolders { config: "/etc/cni/net.d".into(), plugins: "/opt/cni/bin".into(), only: None }
-}
-
-/// What `down --delete-data` removes of the default backup directory. Manual backups and other files stay.
-pub fn automatic_backups(directory: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
-    let is_automatic = |path: &PathBuf| {
-        let name = path.file_name().and_then(|name| catalog::Name::parse(name.to_str()?.trim_end_matches(".partial")));
-        name.is_some_and(|name| name.trigger != Trigger::Manual)
-    };
-    let (automatic, others): (Vec<_>, Vec<_>) = entries.flatten().map(|entry| entry.path()).partition(is_automatic);
-    if others.is_empty() { vec![directory.to_owned()] } else { automatic }
 }
 
 /// The unit's name without its suffix, and the journal identifier. A host may run one node per data directory.

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backup_ledger;
 pub mod config;
 pub mod identity;
 pub mod installation;

@@ -36,10 +36,14 @@ fn extract(input: &Input, target: &Target, staging: &Staging) -> Result<Cluster>
     say!("Verified the backup of node {node} from {created:.0}.");
     if *data_dir != staging.layout.data {
         let problem = format!("this node's local-path PersistentVolumes refer to {}", data_dir.display());
-        ensure!(contents.volumes == 0, "{problem}: restore with that --data-dir");
+        ensure!(contents.volumes.count == 0, "{problem}: restore with that --data-dir");
         say!("Warning: {problem}, which is not the data directory here.");
     }
-    match contents.volumes {
+    if contents.manifest.separate_volumes && !steps::backups::has_separate_volumes(&staging.layout) {
+        say!("Warning: the volumes had a disk of their own, but none is mounted at {}.", staging.layout.volumes().display());
+    }
+    contents.volumes.warnings().for_each(|warning| say!("Warning: {warning}"));
+    match contents.volumes.count {
         0 => say!("It has no local-path volumes; those on this host are left as they are."),
         count => say!("It has {count} local-path volume(s)."),
     }
@@ -58,7 +62,15 @@ fn cluster(manifest: &Manifest, mut files: Files, snapshot: SnapshotFile) -> Res
              `kubectl delete node` for each, then `oxikube down --delete-data` on it, and join it again."
         );
     }
-    Ok(Cluster { snapshot, files, config_dir: origin.config, sources, node_name: saved.node_name, id: saved.cluster_id })
+    Ok(Cluster {
+        snapshot,
+        files,
+        config_dir: origin.config,
+        sources,
+        is_from_backup: true,
+        node_name: saved.node_name,
+        id: saved.cluster_id,
+    })
 }
 
 /// Makes this member the only control plane, with everything that it has received. This goes through a restore, because the member may be behind what
@@ -72,6 +84,7 @@ pub async fn recover_quorum(given: &Layout) -> Result<Option<Installation>> {
         let _lock = node.layout.lock()?;
         ensure!(node.is_etcd_member(), "this node is not an etcd member, so it has no quorum to recover. Start it with `oxikube up`");
         plan(&Host { live_peers: install::live_peers(&node), ..Host::default() }, true)?;
+        install::check_recovery(&node.layout)?;
         let request = save::request(&node, Source::LastMember(node.layout.etcd()))?;
         // Not encrypted: the node has no private key to read it back.
         let request = Request { volumes: None, recipients: Recipients::default(), ..request };
@@ -79,6 +92,6 @@ pub async fn recover_quorum(given: &Layout) -> Result<Option<Installation>> {
         unit::stop(&node.layout, STOP_TIMEOUT).await?;
         backup::save(&request, &archive, &mut steps::backups::terminal_progress())?;
     }
-    let target = Target { layout: given.clone(), changes: Changes::default(), force: true, dry_run: false };
+    let target = Target { layout: given.clone(), changes: Changes::default(), force: true, dry_run: false, ignore_preflight_errors: true };
     restore(&Input { location: archive, identity: None }, &target).await
 }

@@ -61,6 +61,29 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
     results.into_iter().filter_map(Result::err).collect()
 }
 
+/// The checks that do not depend on what a restore stops or replaces. `staged`: the restored node, on a copy of its files. `layout`: its real one.
+pub async fn before_restore(staged: &Installation, layout: &Layout, running: Option<&Installation>) -> Vec<anyhow::Error> {
+    let now = base::clock::now();
+    let mut results = vec![
+        clock(now).and_then(|()| authority_is_valid(&staged.layout, now)),
+        name_is_valid(staged.name()),
+        programs(staged).and_then(|()| packet_filter()),
+        cgroups().map(drop),
+        no_other_cluster(&layout.data, kubeadm::has_node()),
+        space(&layout.data),
+        staged.addresses().and_then(|addresses| settings(staged, &addresses)),
+        ranges(&staged.config),
+        match &staged.config.container_runtime_endpoint {
+            Some(endpoint) => runtime_answers(endpoint).await,
+            None => run_is_free(layout),
+        },
+    ];
+    results.extend(staged.config.service.then(unit::check));
+    let held = running.map(ports).unwrap_or_default();
+    let needed = ports(staged).into_iter().filter(|(port, _)| held.iter().all(|(own, _)| own != port));
+    results.into_iter().chain(needed.map(|(port, flag)| port_free(port, flag))).filter_map(Result::err).collect()
+}
+
 pub fn as_root(command: &str) -> Result<()> {
     ensure!(rustix::process::geteuid().is_root(), "oxikube {command} must run as root. Try: sudo oxikube {command}");
     Ok(())
@@ -70,6 +93,7 @@ pub fn as_root(command: &str) -> Result<()> {
 pub fn settings(node: &Installation, addresses: &[std::net::IpAddr]) -> Result<()> {
     components::kubelet(node, addresses)?.resolve().context("the kubelet's configuration")?;
     components::kube_proxy(node, addresses)?;
+    node.config.trash_limits()?;
     if node.is_control_plane() {
         components::apiserver(node)?;
         crate::backups::validate(&node.config)?;

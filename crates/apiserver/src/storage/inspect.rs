@@ -34,9 +34,14 @@ pub enum Stored {
 pub struct Inspector(Arc<Storage>);
 
 impl Inspector {
-    /// Loads the encryption configuration. `kv` is not read.
+    /// Loads the encryption configuration. Only `load_keys` uses `kv`.
     pub fn new(options: &Options, kv: Arc<dyn Kv>) -> Result<Self, StartError> {
         crate::server::laid_out(options, kv).map(|(_, storage)| Self(storage))
+    }
+
+    /// Loads the keys of `--secrets-encryption` from their file, and from the record in `kv`.
+    pub async fn load_keys(&self) -> Result<(), store::KvError> {
+        self.0.load_keyring().await
     }
 
     pub fn inspect(&self, key: &[u8], value: &[u8]) -> Stored {

@@ -12,6 +12,7 @@ use kubectl::parse::values;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use super::complete::{self, Incomplete};
 use super::objects::Id;
 
 /// By path below the directory; an error says why the entry is unusable.
@@ -80,11 +81,32 @@ impl File {
         Ok(Self { path: path.to_owned(), modified: metadata.modified()?.try_into()?, version })
     }
 
-    pub fn load(&self) -> Result<Manifest> {
-        let bytes = fs::read(&self.path)?;
+    /// `copy` keeps the last version that was complete, also across a power cut.
+    fn load(&self, copy: &Path) -> Result<Manifest> {
+        let (bytes, previous) = (fs::read(&self.path)?, fs::read(copy).unwrap_or_default());
+        if bytes != previous
+            && let Some(pid) = complete::writer(&self.path)
+        {
+            return Err(Incomplete::BeingWritten(pid).into());
+        }
         ensure!(Self::stat(&self.path)? == *self, "the file changed while it was read");
-        Ok(Manifest { checksum: hex::encode(Sha256::digest(&bytes)), modified: self.modified, objects: parse(&bytes)? })
+        let objects = parse(&bytes)?;
+        ensure!(!complete::is_truncated(&bytes, &previous), Incomplete::Truncated);
+        node_state::layout::write_private(copy, &bytes)?;
+        Ok(Manifest { checksum: hex::encode(Sha256::digest(&bytes)), modified: self.modified, objects })
     }
+}
+
+/// Also returns the text of the files that failed.
+pub fn load(listing: Listing, copies: &Path) -> (BTreeMap<String, Result<Manifest>>, Vec<String>) {
+    let mut unloaded = Vec::new();
+    let mut load = |name: &str, file: File| {
+        steps::backups::create_private(copies)?;
+        file.load(&copies.join(hex::encode(Sha256::digest(name)))).inspect_err(|_| unloaded.extend(fs::read_to_string(&file.path)))
+    };
+    let loaded =
+        listing.into_iter().map(|(name, file)| (name.clone(), file.map_err(anyhow::Error::msg).and_then(|file| load(&name, file))));
+    (loaded.collect(), unloaded)
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<(Id, Value)>> {

@@ -6,16 +6,16 @@ use anyhow::{Context, Result, ensure};
 use api::meta::v1::APIResource;
 use client::api::found;
 use client::{Api, Client, ResourceExt};
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-const FIELD_MANAGER: &str = "oxikube-addons";
+use super::prune::{self, DATA_KINDS, Observed, Verdict};
+
+pub const FIELD_MANAGER: &str = "oxikube-addons";
 /// Names the file that last applied an object.
-const FILE_ANNOTATION: &str = "oxikube.io/addon";
-/// Deleting these destroys data that no manifest can restore.
-const NEVER_PRUNED: [&str; 4] = ["Namespace", "CustomResourceDefinition", "PersistentVolume", "PersistentVolumeClaim"];
+pub const FILE_ANNOTATION: &str = "oxikube.io/addon";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -65,13 +65,18 @@ pub struct Applier {
     client: Client,
     /// By API version.
     discovered: BTreeMap<String, Vec<APIResource>>,
-    /// UIDs, because one object can have several `Id`s, one per API version for example.
-    applied: BTreeSet<String>,
+    observed: Observed,
+    knows_data_owners: bool,
 }
 
 impl Applier {
-    pub fn new(client: &Client) -> Self {
-        Self { client: client.clone(), discovered: BTreeMap::new(), applied: BTreeSet::new() }
+    pub fn new(client: &Client, unloaded: Vec<String>) -> Self {
+        Self {
+            client: client.clone(),
+            discovered: BTreeMap::new(),
+            observed: Observed { unloaded, ..Observed::default() },
+            knows_data_owners: false,
+        }
     }
 
     /// The API of the object's kind, if it is served, and whether the kind is namespaced.
@@ -104,26 +109,50 @@ impl Applier {
         ensure!(annotations.is_null() || annotations.is_object(), "metadata.annotations is not an object");
         annotations[FILE_ANNOTATION] = file.into();
         let live = api.patch(&id.name, &PatchParams::apply(FIELD_MANAGER).force().validation_strict(), &Patch::Apply(object)).await?;
-        self.applied.extend(live.metadata.uid);
+        self.observed.applied.extend(live.metadata.uid);
         Ok(())
     }
 
-    /// Deletes an object that `file` no longer contains, unless it has since been replaced or adopted.
-    pub async fn prune(&mut self, file: &str, id: &Id) -> Result<()> {
-        let Some((api, _)) = self.api(id).await? else { return Ok(()) };
-        let Some(live) = api.get_opt(&id.name).await? else { return Ok(()) };
-        if live.annotations().get(FILE_ANNOTATION).is_none_or(|owner| owner != file)
-            || live.uid().is_some_and(|uid| self.applied.contains(&uid))
-        {
-            return Ok(());
+    /// For an object that `file` no longer contains.
+    pub async fn prune(&mut self, file: &str, id: &Id) -> Result<Verdict> {
+        let Some((api, _)) = self.api(id).await? else { return Ok(Verdict::Forget) };
+        let Some(live) = api.get_opt(&id.name).await? else { return Ok(Verdict::Forget) };
+        // The owners are expensive to find, and can only prevent a deletion.
+        if !self.knows_data_owners && prune::plan(file, &id.kind, &live, &self.observed) == Verdict::Delete {
+            self.observed.data_owners = self.data_owners().await.context("finding the owners of volumes")?;
+            self.knows_data_owners = true;
         }
-        if NEVER_PRUNED.contains(&id.kind.as_str()) {
-            tracing::warn!(file, "{id} was removed from its add-on but may hold data; delete it with kubectl");
-            return Ok(());
+        let verdict = prune::plan(file, &id.kind, &live, &self.observed);
+        if verdict == Verdict::Delete {
+            tracing::info!(file, "deleting {id}, which was removed from its add-on");
+            let preconditions = Preconditions { uid: live.uid(), resource_version: live.resource_version() };
+            found(api.delete(&id.name, &DeleteParams::background().preconditions(preconditions)).await)?;
         }
-        tracing::info!(file, "deleting {id}, which was removed from its add-on");
-        let preconditions = Preconditions { uid: live.uid(), resource_version: live.resource_version() };
-        found(api.delete(&id.name, &DeleteParams::background().preconditions(preconditions)).await)?;
-        Ok(())
+        Ok(verdict)
+    }
+
+    /// The objects whose deletion makes the garbage collector delete data.
+    async fn data_owners(&mut self) -> Result<BTreeSet<String>> {
+        let (mut owners, mut dependents) = (BTreeSet::new(), Vec::new());
+        for (api_version, kind) in DATA_KINDS {
+            let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+            let api =
+                Api::<DynamicObject>::all_with(self.client.clone(), &ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind)));
+            dependents.extend(api.list(&ListParams::default()).await?.items.into_iter().map(|object| object.metadata));
+        }
+        while let Some(dependent) = dependents.pop() {
+            for owner in dependent.owner_references.unwrap_or_default() {
+                // A pod's claims are ephemeral volumes.
+                if owner.kind == "Pod" || !owners.insert(owner.uid) {
+                    continue;
+                }
+                let metadata = json!({"name": owner.name, "namespace": dependent.namespace});
+                let Ok(id) = Id::of(&json!({"apiVersion": owner.api_version, "kind": owner.kind, "metadata": metadata})) else { continue };
+                if let Some((api, _)) = self.api(&id).await? {
+                    dependents.extend(api.get_opt(&id.name).await?.map(|object| object.metadata));
+                }
+            }
+        }
+        Ok(owners)
     }
 }

@@ -24,6 +24,9 @@ pub struct State {
     since: Timestamp,
     /// Everything that the file may have created and that has not been pruned.
     pub objects: BTreeSet<Id>,
+    /// Removed from the file but not deleted. Apart from `objects`, which earlier releases would prune.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept: BTreeSet<Id>,
 }
 
 impl State {

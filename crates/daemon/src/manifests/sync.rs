@@ -1,6 +1,6 @@
 //! One pass over all manifests: record, apply in dependency order, prune. A failure in one file does not stop the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::files::Manifest;
 use super::objects::{Applier, Id};
+use super::prune::Verdict;
 use super::record::Record;
 
 /// For one object, whose write may pass webhooks.
@@ -19,8 +20,14 @@ pub type ByFile<T> = BTreeMap<String, Result<T>>;
 /// The file that defines each object, and a digest of the definition.
 type Definitions = BTreeMap<Id, (String, [u8; 32])>;
 
-/// Returns each file's number of objects, or its first error.
-pub async fn run(client: &Client, node: &str, manifests: ByFile<Manifest>) -> ByFile<usize> {
+pub struct Applied {
+    pub objects: usize,
+    /// A warning for each object that was removed from the file but not deleted.
+    pub kept: Vec<String>,
+}
+
+/// Returns each file's outcome, or its first error. `unloaded`: the text of the files that could not be loaded.
+pub async fn run(client: &Client, node: &str, manifests: ByFile<Manifest>, unloaded: Vec<String>) -> ByFile<Applied> {
     let (mut records, mut definitions, mut queue) = (ByFile::new(), Definitions::new(), Vec::new());
     for (file, manifest) in manifests {
         let begin = async {
@@ -34,7 +41,7 @@ pub async fn run(client: &Client, node: &str, manifests: ByFile<Manifest>) -> By
         records.insert(file, record);
     }
     queue.sort_by_key(|(_, id, _)| id.phase());
-    let mut applier = Applier::new(client);
+    let mut applier = Applier::new(client, unloaded);
     for (file, id, object) in queue {
         if let Err(error) = in_time(applier.apply(&file, &id, object)).await
             && records.get(&file).is_some_and(Result::is_ok)
@@ -64,15 +71,19 @@ fn define(file: &str, manifest: &mut Manifest, definitions: &mut Definitions) ->
     result
 }
 
-async fn prune(file: &str, mut record: Record, definitions: &Definitions, applier: &mut Applier) -> Result<usize> {
-    for id in &record.state.objects {
-        if !definitions.contains_key(id) {
-            in_time(applier.prune(file, id)).await.with_context(|| format!("deleting {id}"))?;
+async fn prune(file: &str, mut record: Record, definitions: &Definitions, applier: &mut Applier) -> Result<Applied> {
+    let (mut kept, mut warnings) = (BTreeSet::new(), Vec::new());
+    let removed: Vec<_> = record.state.objects.union(&record.state.kept).filter(|id| !definitions.contains_key(id)).cloned().collect();
+    for id in removed {
+        if let Verdict::Keep(reason) = in_time(applier.prune(file, &id)).await.with_context(|| format!("deleting {id}"))? {
+            warnings.push(format!("{file}: {id} is no longer in the file, but is kept because {reason}. To delete it, use kubectl"));
+            kept.insert(id);
         }
     }
+    record.state.kept = kept;
     record.state.objects.retain(|id| definitions.get(id).is_some_and(|(owner, _)| owner == file));
     in_time(record.save()).await?;
-    Ok(record.state.objects.len())
+    Ok(Applied { objects: record.state.objects.len(), kept: warnings })
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T>>) -> Result<T> {

@@ -193,9 +193,11 @@ impl ControlPlane {
 
     fn start_manifests(&self) {
         let directory = self.node.config.addons_dir.clone().unwrap_or_else(|| self.node.layout.config.join("addons"));
+        let copies = self.node.layout.applied_addons();
         let (name, admin, supervisor) = (self.node.name().to_owned(), self.admin.clone(), self.supervisor.clone());
-        self.supervisor
-            .keep(manifests::COMPONENT, move || manifests::keep(directory.clone(), name.clone(), admin.clone(), supervisor.clone()));
+        self.supervisor.keep(manifests::COMPONENT, move || {
+            manifests::keep(directory.clone(), copies.clone(), name.clone(), admin.clone(), supervisor.clone())
+        });
     }
 
     async fn start_maintenance(&self, datastore: &Datastore) -> Result<()> {

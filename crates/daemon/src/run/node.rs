@@ -120,7 +120,9 @@ impl Agents {
     }
 
     async fn local_storage(self: Arc<Self>, tasks: Tasks) -> Result<()> {
-        controllers::LocalPath::start(self.client(Part::LocalPath), self.node.name(), self.node.layout.volumes(), &tasks);
+        let (volumes, (age, _)) = (self.node.layout.volumes(), self.node.config.trash_limits()?);
+        let trash = (!age.is_zero()).then(|| trash::Trash::of(&volumes));
+        controllers::LocalPath::start_with_trash(self.client(Part::LocalPath), self.node.name(), volumes, trash, &tasks);
         Ok(())
     }
 
@@ -130,6 +132,8 @@ impl Agents {
             tracing::warn!(%error, "cannot link /var/lib/kubelet to the kubelet's directory; driver manifests must use the real path");
         }
         let mut options = components::kubelet(&self.node, &self.addresses)?;
+        let trash = options.trash.insert(trash::Trash::of(&layout.volumes()));
+        crate::volume_trash::start(trash.clone(), &self.node.config, &tasks)?;
         options.image_receiver = Some(Arc::new(share::Receiver::new(self.node.runtime_socket(), tasks.clone())));
         let kubelet = kubelet::Kubelet::new(options, self.client(Part::Kubelet), tasks.clone()).await?;
         tasks.spawn_critical("kubelet", kubelet.run());

@@ -38,14 +38,14 @@ pub async fn restore(backup: &Backup, layout: Layout, overrides: &Values, progre
 fn extract(backup: &Backup, layout: &Layout, progress: &Progress) -> Result<Contents> {
     let identities = backup.identity.as_deref().map(Identities::load).transpose()?.unwrap_or_default();
     let (mut file, mut log) = (File::open(&backup.file)?, backup::Progress::new(report));
-    let staging = Destination { path: layout.restore_staging(), with_volumes: false };
-    create_directory(&staging.path, 0o700)?;
+    let staging = Destination::without_volumes(layout.restore_staging());
+    create_directory(&staging.datastore.path, 0o700)?;
     progress.say(format!("Reading the backup ({})", backup::human_bytes(file.metadata()?.len())));
     let contents = backup::read(&mut file, None, &identities, Some(&staging), &mut log)?;
     progress.say(format!("Loading the state of {:.0}", contents.manifest.created));
     let keep = |key: &[u8]| !key.starts_with(b"/registry/masterleases/");
     backup::datastore::restore(&SnapshotFile::open(&staging.snapshot())?, &layout.store(), &keep, &mut log)?;
-    std::fs::remove_dir_all(&staging.path).at(&staging.path)?;
+    std::fs::remove_dir_all(&staging.datastore.path).at(&staging.datastore.path)?;
     Ok(contents)
 }
 

@@ -147,6 +147,11 @@ keys! {
     /// Flag for etcd, such as quota-backend-bytes=17179869184
     "etcd-arg", ControlPlane, Args, etcd_arg: Vec<String> = [];
 
+    /// How long the data of a deleted local-path claim stays in the trash; 0s deletes it at once
+    "volume-trash-retention", Node, Text, volume_trash_retention: String = "24h";
+    /// Share of the volumes' disk that the trash may use
+    "volume-trash-percent", Node, Number, volume_trash_percent: u8 = 25;
+
     /// Time between scheduled backups; 0s turns them off
     "backup-interval", ControlPlane, Text, backup_interval: String = "12h";
     /// Number of scheduled backups to keep, and of pre-upgrade backups

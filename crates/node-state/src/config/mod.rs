@@ -13,6 +13,7 @@ mod snapshotter;
 #[cfg(test)]
 mod tests;
 mod values;
+mod volume_trash;
 
 use std::path::{Path, PathBuf};
 

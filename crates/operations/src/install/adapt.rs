@@ -1,7 +1,7 @@
 //! Adapts restored settings and files to this host, whose directories and addresses may differ from the original's. Writes nothing.
 
 use std::net::{IpAddr, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use backup::Files;
@@ -40,9 +40,14 @@ pub fn to_host(cluster: &Cluster, layout: &Layout, existing: Option<&Installatio
 
 /// Rewrites the settings that name a file under `from`.
 pub fn relocate(sources: &mut Sources, from: &Path, to: &Path) -> Result<()> {
+    map_paths(sources, &|path| Some(to.join(path.strip_prefix(from).ok()?)))
+}
+
+/// Rewrites the settings that name a path for which `map` has another.
+pub fn map_paths(sources: &mut Sources, map: &dyn Fn(&Path) -> Option<PathBuf>) -> Result<()> {
     let mut changes = Changes::default();
     for (key, value) in sources.values()?.0 {
-        let moved = relocated(&value, from, to);
+        let moved = relocated(&value, map);
         if moved != value {
             changes.set.set(&key, moved);
             changes.unset.push(key);
@@ -51,12 +56,12 @@ pub fn relocate(sources: &mut Sources, from: &Path, to: &Path) -> Result<()> {
     Ok(sources.change(&changes)?)
 }
 
-fn relocated(value: &Value, from: &Path, to: &Path) -> Value {
+fn relocated(value: &Value, map: &dyn Fn(&Path) -> Option<PathBuf>) -> Value {
     match value {
-        Value::Array(items) => items.iter().map(|item| relocated(item, from, to)).collect(),
+        Value::Array(items) => items.iter().map(|item| relocated(item, map)).collect(),
         Value::String(text) => {
             let (flag, path) = text.split_at(text.find("=/").map_or(0, |at| at + 1));
-            Path::new(path).strip_prefix(from).map_or_else(|_| value.clone(), |rest| format!("{flag}{}", to.join(rest).display()).into())
+            map(Path::new(path)).map_or_else(|| value.clone(), |moved| format!("{flag}{}", moved.display()).into())
         }
         _ => value.clone(),
     }

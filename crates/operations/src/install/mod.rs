@@ -1,6 +1,8 @@
-//! Installs a cluster from a snapshot and its files. The new datastore is built completely before anything on the host is stopped or replaced.
+//! Installs a cluster from a snapshot and its files. The new datastore is built and checked before anything on the host is stopped or replaced.
 
 mod adapt;
+mod disks;
+mod rehearse;
 mod replace;
 
 use std::fs::File;
@@ -9,17 +11,20 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use backup::{AtPath, Destination, Files};
+use anyhow::{Context, Result, ensure};
+use backup::{AtPath, Destination, Files, Scratch};
 use etcd::snapshot::SnapshotFile;
+use node_state::backup_ledger::Ledger;
 use node_state::config::{Changes, Sources};
-use node_state::{Installation, Layout, installation, layout};
-use steps::preflight::Mode;
+use node_state::{Installation, Layout, installation};
+use steps::backups::reserve::{self, Urgency};
+use steps::preflight::{self, Mode};
 use steps::stop_pods::StopMode;
 use steps::unit::{self, STOP_TIMEOUT};
 use steps::{cluster_settings, ha_request, say};
 
 pub use self::adapt::relocate;
+pub use self::replace::check_recovery;
 use crate::plan::Refusal;
 use crate::plan::restore::{Host, Step, plan};
 use crate::{down, start};
@@ -33,6 +38,8 @@ pub struct Target {
     pub changes: Changes,
     pub force: bool,
     pub dry_run: bool,
+    /// Install the data even if the node is not expected to start, or to decrypt all of it.
+    pub ignore_preflight_errors: bool,
 }
 
 /// What to install.
@@ -42,16 +49,19 @@ pub struct Cluster {
     /// The configuration directory that `files` and `sources` refer to.
     pub config_dir: PathBuf,
     pub sources: Sources,
+    /// `sources` are those of a node that may still be running elsewhere.
+    pub is_from_backup: bool,
     pub node_name: String,
     pub id: Option<String>,
 }
 
-/// A scratch directory on the data directory's file system, and the node's lock. Dropping it removes the directory.
+/// Scratch directories on the disks of the data directory and of the volumes, and the node's lock. Dropping it removes the directories.
 pub struct Staging {
     pub layout: Layout,
     pub existing: Option<Installation>,
     pub directory: Destination,
-    created_data_dir: bool,
+    /// Parents of the scratch directories that did not exist, innermost first.
+    created: Vec<PathBuf>,
     _lock: Option<File>,
 }
 
@@ -66,17 +76,50 @@ impl Staging {
             return Err(Refusal::RunDirectoryInUse(layout.run).into());
         }
         plan(&Host { conflicts: replace::existing_state(&layout)?, ..Host::default() }, target.force)?;
-        let created_data_dir = !layout.data.exists();
+        let volumes = layout.volumes();
+        ensure!(
+            volumes.exists() || !volumes.is_symlink(),
+            "{} links to a directory that does not exist. Mount its disk",
+            volumes.display()
+        );
+        let created = [volumes.clone(), layout.data.clone()].into_iter().filter(|path| !path.exists()).collect();
+        let scratch =
+            |path: PathBuf, urgency| reserve::of(&path, &layout, existing.as_ref(), urgency).map(|reserve| Scratch { path, reserve });
+        let directory = Destination {
+            datastore: scratch(layout.restore_staging(), Urgency::Rescue)?,
+            volumes: Some(scratch(volumes.join(trash::STAGING), Urgency::Refill)?),
+        };
         std::fs::DirBuilder::new().recursive(true).mode(0o711).create(&layout.data).at(&layout.data)?;
-        let staging =
-            Self { _lock: layout.lock()?, directory: Destination::new(layout.restore_staging()), layout, existing, created_data_dir };
-        layout::remove_folder(&staging.directory.path)?;
-        steps::backups::create_private(&staging.directory.path)?;
+        let staging = Self { _lock: layout.lock()?, directory, layout, existing, created };
+        staging.clear()?;
+        steps::backups::create_private(&staging.directory.datastore.path)?;
         Ok(staging)
     }
 
+    fn clear(&self) -> trash::Result<()> {
+        self.directory.volumes.iter().chain([&self.directory.datastore]).try_for_each(|scratch| trash::remove(&scratch.path))
+    }
+
     fn datastore(&self) -> PathBuf {
-        self.directory.path.join("store")
+        self.directory.datastore.path.join("store")
+    }
+
+    fn is_running(&self) -> bool {
+        kubeadm::daemon::running(&self.layout.pid_file(), "oxikube").is_some()
+    }
+
+    /// Everything that can be checked while the node still runs.
+    async fn check(&self, cluster: &Cluster, node: &Installation, files: &Files, target: &Target) -> Result<()> {
+        let title = "the data cannot be installed";
+        preflight::report(title, &replace::problems(self, files)?).context("nothing was changed")?;
+        // A migration has made its own checks.
+        let problems = if cluster.is_from_backup { rehearse::run(self, node, files, &cluster.snapshot).await? } else { Vec::new() };
+        if target.ignore_preflight_errors {
+            problems.iter().for_each(|problem| say!("Warning: {problem}"));
+            return Ok(());
+        }
+        preflight::report("the node would not work", &problems)
+            .context("nothing was changed (to restore anyway: --ignore-preflight-errors)")
     }
 
     /// Returns the started node, or `None` after a dry run.
@@ -90,6 +133,8 @@ impl Staging {
             !(key.starts_with(b"/registry/masterleases/") || key.ends_with(request.as_bytes()) || key == cluster_settings::KEY.as_bytes())
         };
         backup::datastore::restore(&cluster.snapshot, &self.datastore(), &keep, &mut steps::backups::terminal_progress())?;
+        self.check(&cluster, &node, &files, target).await?;
+        let saved = if cluster.is_from_backup { cluster.sources.config() } else { Sources::default().config() }?;
         drop(cluster);
         if target.dry_run {
             steps.iter().enumerate().for_each(|(index, step)| say!("{}. {step}", index + 1));
@@ -99,10 +144,13 @@ impl Staging {
             match step {
                 Step::StopDaemon => _ = unit::stop(&self.layout, STOP_TIMEOUT).await?,
                 Step::StopNode => down::run(&self.layout, false, StopMode::DEFAULT).await?,
-                Step::Replace => replace::run(&self, &node, &files).context("the restore is incomplete; repeat it with --force")?,
+                Step::Replace => Ledger::prepare_restore(&node, self.existing.as_ref(), &saved)
+                    .and_then(|()| replace::run(&self, &node, &files))
+                    .context("the restore is incomplete; repeat it with --force")?,
                 Step::Start => break,
             }
         }
+        Ledger::load(&node)?.warning(&node).iter().for_each(|warning| say!("Warning: {warning}"));
         // The start takes the lock itself.
         drop(self);
         start_node(node.layout)
@@ -122,7 +170,7 @@ impl Staging {
         };
         Ok(Host {
             live_peers: self.existing.as_ref().map(live_peers).unwrap_or_default(),
-            is_running: kubeadm::daemon::running(&self.layout.pid_file(), "oxikube").is_some(),
+            is_running: self.is_running(),
             has_stale_pods: self.existing.as_ref().is_some_and(|existing| replaces_volumes || is_other(existing)),
             conflicts,
         })
@@ -131,12 +179,12 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        if let Err(error) = layout::remove_folder(&self.directory.path) {
+        if let Err(error) = self.clear() {
             say!("Warning: {error:#}");
         }
-        if self.created_data_dir {
+        for directory in &self.created {
             // Fails, as it should, once something is installed.
-            let _ = std::fs::remove_dir(&self.layout.data);
+            let _ = std::fs::remove_dir(directory);
         }
     }
 }

@@ -58,6 +58,7 @@ pub async fn run(snapshot: &Path, from: &Path, target: &Target) -> Result<Option
         files,
         config_dir: from.into(),
         sources: node.sources,
+        is_from_backup: false,
         node_name: node.identity.node_name,
         id: survey.cluster_id,
     };

@@ -34,8 +34,19 @@ pub enum Command {
     Restore {
         #[command(flatten)]
         source: Source,
+        /// Restore even if the node is not expected to start, or cannot decrypt some objects
+        #[arg(long)]
+        ignore_preflight_errors: bool,
         #[command(flatten)]
         target: TargetOptions,
+    },
+    /// Let a restored or cloned host write to the S3 bucket and backup directory of its original
+    Resume {
+        /// Show the suspended destinations, without changing anything
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        directories: Directories,
     },
     /// List the backups in the backup directory and in S3
     #[command(alias = "ls")]
@@ -90,7 +101,13 @@ pub struct TargetOptions {
 
 impl From<TargetOptions> for Target {
     fn from(options: TargetOptions) -> Self {
-        Self { layout: options.directories.layout(), changes: options.settings.0, force: options.force, dry_run: options.dry_run }
+        Self {
+            layout: options.directories.layout(),
+            changes: options.settings.0,
+            force: options.force,
+            dry_run: options.dry_run,
+            ignore_preflight_errors: false,
+        }
     }
 }
 
@@ -101,7 +118,10 @@ pub async fn run(command: Command) -> Result<()> {
             let node = Installation { config: backups::settings(&node.layout, &settings.0)?, ..node };
             tokio::task::block_in_place(|| backups::save(&node, file.as_deref(), force))
         }
-        Command::Restore { source, target } => print_summary(restore::restore(&source.into(), &target.into()).await?).await,
+        Command::Restore { source, ignore_preflight_errors, target } => {
+            print_summary(restore::restore(&source.into(), &Target { ignore_preflight_errors, ..target.into() }).await?).await
+        }
+        Command::Resume { dry_run, directories } => backups::resume(&Installation::require(&directories.layout())?, dry_run),
         Command::List { output, directories, settings } => {
             let layout = directories.layout();
             let listings = backups::list(&layout, &backups::settings(&layout, &settings.0)?);
@@ -119,8 +139,12 @@ pub async fn run(command: Command) -> Result<()> {
                 "datastore:  {}\nfiles:      {}\nvolumes:    {}",
                 human_bytes(contents.snapshot_bytes),
                 contents.files.0.len(),
-                contents.volumes
+                contents.volumes.count
             );
+            if contents.volumes.count > 0 {
+                say!("their size: {}", human_bytes(contents.volume_bytes));
+            }
+            contents.volumes.warnings().for_each(|warning| say!("Warning: {warning}"));
             Ok(())
         }
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use backup::catalog::{self, Entry, Trigger};
 use jiff::Timestamp;
+use node_state::backup_ledger::Ledger;
 use node_state::config::Config;
 use node_state::report::Check;
 use node_state::{Installation, Layout, layout};
 
-use super::save;
 pub use super::save::is_online;
+use super::{save, store};
 
 pub const CHECK: &str = "backup";
 /// How often the schedule is checked and a failure retried. Also keeps a due backup from competing with startup.
@@ -24,11 +25,13 @@ pub fn interval(config: &Config) -> Result<Option<Duration>> {
 }
 
 /// This node's newest backup. Those dated in the future, by a clock that was wrong, must not suspend the schedule.
-pub fn latest(node: &Installation, trigger: Option<Trigger>) -> Result<Option<Entry>> {
-    let (mut entries, now) = (catalog::list(&super::directory(&node.layout, &node.config))?, base::clock::now());
-    let origins = [save::origin(node), node.name().to_owned()];
-    entries.retain(|Entry { name, .. }| {
-        origins.contains(&name.origin) && name.created <= now && trigger.is_none_or(|only| only == name.trigger)
+pub fn latest(node: &Installation, ledger: &Ledger, trigger: Option<Trigger>) -> Result<Option<Entry>> {
+    let (mut entries, now) = (catalog::list(&super::directory(&node.layout, &ledger.permitted(node)))?, base::clock::now());
+    let origins = [ledger.origin(node), node.name().to_owned()];
+    entries.retain(|entry @ Entry { name, .. }| {
+        origins.contains(&name.origin)
+            && name.created <= now
+            && trigger.is_none_or(|only| only == name.trigger && ledger.find(entry).is_some())
     });
     Ok(entries.into_iter().max_by_key(|entry| entry.name.created))
 }
@@ -40,7 +43,9 @@ pub fn age(created: Timestamp) -> Duration {
 pub fn check(node: &Installation) -> Check {
     let interval = interval(&node.config).ok().flatten();
     let schedule = interval.map_or("scheduled backups are off".into(), |_| format!("scheduled every {}", node.config.backup_interval));
-    match latest(node, None) {
+    let last =
+        Ledger::load(node).and_then(|ledger| ledger.warning(node).map_or_else(|| latest(node, &ledger, None), |text| Err(anyhow!(text))));
+    match last {
         Err(error) => Check::warning(CHECK, format!("{error:#}")),
         Ok(None) => Check::of(CHECK, Ok(format!("none yet; {schedule}"))),
         Ok(Some(Entry { name, location, .. })) => {
@@ -72,9 +77,9 @@ pub fn before_upgrade(next: &Installation) -> Result<()> {
     let config = Config { backup_volumes: false, ..next.config.clone() };
     let node = Installation { config, ..Installation::require(&next.layout)? };
     let is_running = is_online(&node.layout);
-    let take = || save::store(&node, &save::request(&node, save::source(&node)?)?, Trigger::Upgrade, &mut super::terminal_progress());
+    let take = || store::save(&node, save::request(&node, save::source(&node)?)?, Trigger::Upgrade, &mut super::terminal_progress());
     match tokio::task::block_in_place(take) {
-        Ok((_, path, _)) => say!("Saved a pre-upgrade backup, without volumes: {}", path.display()),
+        Ok((entry, _)) => say!("Saved a pre-upgrade backup, without volumes: {}", entry.location),
         Err(error) if is_running => {
             return Err(
                 error.context("the pre-upgrade backup failed, so the node was not upgraded (to skip it: --backup-before-upgrade=false)")

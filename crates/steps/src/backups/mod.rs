@@ -1,16 +1,19 @@
 //! Backups of a control plane: what goes into them, where they are kept, and reading them. The `backup` crate owns format and storage.
 
 pub mod automatic;
+pub mod reserve;
 pub mod save;
+pub mod store;
 
 use std::fs::{DirBuilder, File};
 use std::io::Read;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use backup::catalog::{self, Entry};
 use backup::{AtPath, Contents, Destination, Identities, Progress, Recipients, s3};
+use node_state::backup_ledger::Ledger;
 use node_state::config::{Changes, Config};
 use node_state::{Installation, Layout, installation};
 
@@ -44,6 +47,12 @@ pub fn directory(layout: &Layout, config: &Config) -> PathBuf {
     config.backup_dir.clone().unwrap_or_else(|| layout.backups())
 }
 
+/// Whether the volumes are on another mount or Btrfs subvolume than the data directory.
+pub fn has_separate_volumes(layout: &Layout) -> bool {
+    let place = |path: &Path| Some((trash::mount_id(path).ok()?, path.metadata().ok()?.dev()));
+    place(&layout.volumes()).is_some_and(|volumes| Some(volumes) != place(&layout.data))
+}
+
 fn s3_location(url: &str, config: &Config) -> Result<s3::Location> {
     let settings = s3::Settings {
         endpoint: config.backup_s3_endpoint.clone().context("S3 storage needs --backup-s3-endpoint")?,
@@ -59,9 +68,31 @@ pub fn bucket(config: &Config) -> Result<Option<s3::Location>> {
 }
 
 /// The backups in the backup directory, and those in the bucket. Either can fail without the other.
-pub fn list(layout: &Layout, config: &Config) -> [Result<Vec<Entry>>; 2] {
+pub fn list(layout: &Layout, config: &Config) -> Vec<Result<Vec<Entry>>> {
     let remote = || Ok(bucket(config)?.map(|bucket| bucket.list()).transpose()?.unwrap_or_default());
-    [catalog::list(&directory(layout, config)).map_err(Into::into), remote()]
+    // A host whose configured directory is suspended saves to the default one.
+    let fallback = Installation::load(layout).ok().flatten().map(|node| Installation { config: config.clone(), ..node });
+    let fallback =
+        fallback.filter(|node| Ledger::load(node).is_ok_and(|ledger| ledger.suspended(node)[0].is_some())).map(|_| layout.backups());
+    let local = fallback.into_iter().chain([directory(layout, config)]).map(|directory| Ok(catalog::list(&directory)?));
+    local.chain([remote()]).collect()
+}
+
+/// `oxikube backup resume`: lets a restored or cloned host write to the destinations that it inherited.
+pub fn resume(node: &Installation, dry_run: bool) -> Result<()> {
+    let inherited = Ledger::load(node)?.inherited;
+    if inherited.is_empty() {
+        say!("No backup destination is suspended.");
+    } else if !dry_run {
+        Ledger::update(node, |ledger| ledger.inherited.clear())?;
+    }
+    for destination in inherited {
+        say!(
+            "{} backups to {destination}. Retention does not delete those that are already there.",
+            if dry_run { "Would resume" } else { "Resumed" }
+        );
+    }
+    Ok(())
 }
 
 /// A backup to read.
@@ -102,16 +133,6 @@ mod tests {
     use node_state::layout;
 
     use super::*;
-
-    #[test]
-    fn deleting_a_node_keeps_manual_backups() {
-        let root = tempfile::tempdir().unwrap();
-        let [scheduled, manual] = ["scheduled", "manual"].map(|trigger| root.path().join(format!("{trigger}_a_2026-01-01T000000Z.tar.gz")));
-        std::fs::write(&scheduled, "").unwrap();
-        assert_eq!(layout::automatic_backups(root.path()), [root.path()]);
-        std::fs::write(manual, "").unwrap();
-        assert_eq!(layout::automatic_backups(root.path()), [scheduled]);
-    }
 
     #[test]
     fn unusable_settings_are_refused() {

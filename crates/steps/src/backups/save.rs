@@ -1,13 +1,15 @@
 //! Takes a backup of this control plane, running or stopped. Everything here blocks.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use backup::catalog::{self, Name, Trigger};
-use backup::{Files, Manifest, Progress, Recipients, Request, Saved, human_bytes};
+use backup::catalog::Trigger;
+use backup::{Files, Manifest, Recipients, Request, Saved, human_bytes};
 use etcd::snapshot::{Freshness, Source};
+use node_state::backup_ledger::Ledger;
 use node_state::{Installation, Layout};
 
+use super::{reserve, store};
 use crate::{components, preflight};
 
 /// The configuration directory may be shared with other software, so only these entries are saved.
@@ -18,13 +20,18 @@ const IN_CONFIG: &str = "pki manifests addons registries.yaml certs.d containerd
 pub fn save(node: &Installation, file: Option<&Path>, force: bool) -> Result<()> {
     preflight::as_root("backup save")?;
     ensure!(node.is_control_plane(), "this node is a worker: take backups on a control plane");
-    let (request, mut progress) = (request(node, source(node)?)?, super::terminal_progress());
+    let (mut request, mut progress) = (request(node, source(node)?)?, super::terminal_progress());
     let Some(file) = file else {
-        let bucket = super::bucket(&node.config)?;
-        let (name, path, saved) = store(node, &request, Trigger::Manual, &mut progress)?;
-        describe(node, &path, &saved);
-        if let Some(bucket) = bucket {
-            say!("Uploaded {}", bucket.upload(&path, &name, &mut progress)?);
+        let ledger = Ledger::load(node)?;
+        let bucket = super::bucket(&ledger.permitted(node))?;
+        let (entry, saved) = store::save(node, request, Trigger::Manual, &mut progress)?;
+        describe(node, entry.location.as_ref(), &saved);
+        if let Some(bucket) = &bucket {
+            say!("Uploaded {}", bucket.upload(entry.location.as_ref(), &entry.name, &mut progress)?);
+        }
+        if let Some(warning) = ledger.warning(node) {
+            ensure!(bucket.is_some() || node.config.backup_s3_url.is_none(), "the backup was not uploaded: {warning}");
+            say!("Warning: {warning}");
         }
         return Ok(());
     };
@@ -33,6 +40,7 @@ pub fn save(node: &Installation, file: Option<&Path>, force: bool) -> Result<()>
         ensure!(existing.is_file(), "{} is not a regular file", file.display());
         ensure!(force, "{} already exists. To replace it: --force", file.display());
     }
+    request.reserve = reserve::of(file, &node.layout, Some(node), store::urgency(&request, Trigger::Manual))?;
     describe(node, file, &backup::save(&request, file, &mut progress)?);
     Ok(())
 }
@@ -46,8 +54,9 @@ fn describe(node: &Installation, path: &Path, saved: &Saved) {
         true => say!("The local-path volumes of node {} are included; those of other nodes are not.", node.name()),
         false => say!("Local-path volumes are not included. To include this node's: --backup-volumes"),
     }
-    if saved.changed_files > 0 {
-        say!("Warning: {} file(s) in volumes changed while they were read. Stop their pods for a consistent copy.", saved.changed_files);
+    saved.volumes.warnings().for_each(|warning| say!("Warning: {warning}"));
+    if let changed @ 1.. = saved.volumes.changed_files {
+        say!("Warning: {changed} file(s) in volumes changed while they were read. Stop their pods for a consistent copy.");
     }
     if saved.freshness == Freshness::Unconfirmed {
         say!("Warning: this etcd member is stopped or has no quorum, so other members may have newer data.");
@@ -76,8 +85,10 @@ pub fn source(node: &Installation) -> Result<Source> {
 
 /// `node.config` says how to back up, and `node.sources` is what gets saved.
 pub fn request(node: &Installation, datastore: Source) -> Result<Request> {
+    let separate_volumes = super::has_separate_volumes(&node.layout);
     Ok(Request {
-        manifest: Manifest::new(node.name(), &node.layout.config, &node.layout.data),
+        manifest: Manifest { separate_volumes, ..Manifest::new(node.name(), &node.layout.config, &node.layout.data) },
+        reserve: trash::Amount::default(),
         files: files(node)?,
         datastore,
         volumes: node.config.backup_volumes.then(|| node.layout.volumes()),
@@ -110,26 +121,4 @@ pub fn files(node: &Installation) -> Result<Files> {
     files.insert(layout.identity_file(), serde_json::to_vec_pretty(&node.identity)?);
     files.insert(layout.settings_file(), serde_json::to_vec_pretty(&node.sources)?);
     Ok(files)
-}
-
-/// Node and cluster, as backups are named.
-pub fn origin(node: &Installation) -> String {
-    match &node.identity.cluster_id {
-        Some(id) => format!("{:.128}-{id:.8}", node.name()),
-        None => format!("{:.128}", node.name()),
-    }
-}
-
-/// Saves into the backup directory, and applies retention there.
-pub fn store(node: &Installation, request: &Request, trigger: Trigger, progress: &mut Progress) -> Result<(Name, PathBuf, Saved)> {
-    let directory = super::directory(&node.layout, &node.config);
-    super::create_private(&directory)?;
-    let mut name = Name { trigger, origin: origin(node), created: request.manifest.created, encrypted: !request.recipients.is_empty() };
-    while directory.join(name.to_string()).exists() {
-        name.created += jiff::SignedDuration::from_secs(1);
-    }
-    let path = directory.join(name.to_string());
-    let saved = backup::save(request, &path, progress)?;
-    catalog::prune(&directory, &name, node.config.backup_retention)?;
-    Ok((name, path, saved))
 }
