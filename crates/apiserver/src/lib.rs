@@ -37,6 +37,7 @@ mod webhooks;
 
 pub use cache::Objects;
 pub use options::{Elsewhere, Options};
+pub use pipeline::cluster_id::NodeGate;
 pub use server::{ApiServer, Service, StartError};
 pub use storage::inspect::{Inspector, Stored};
 pub use storage::rotation as secrets_encryption;

@@ -13,11 +13,11 @@ use client::{Api, Client, Informer, Selection};
 use kube::api::{Patch, PatchParams};
 use node_state::report::Readiness;
 use node_state::{Installation, layout};
-use pki::files::{CERTIFICATE_MODE, read, read_required, write};
-use pki::{Certificate, Kubeconfig};
+use pki::Certificate;
+use pki::files::{read, read_required};
 use serde_json::json;
 use steps::ca_rotation::authorities::Successors;
-use steps::ca_rotation::{ANNOTATION, NAME, NAMESPACE, Phase, Rotation, Turn, config_maps, files, fingerprint};
+use steps::ca_rotation::{ANNOTATION, NAME, NAMESPACE, Phase, Rotation, Turn, config_maps, files, fingerprint, service_account};
 use steps::components;
 
 use crate::supervisor::{Exit, Supervisor};
@@ -73,7 +73,8 @@ impl Follower {
             return Ok(());
         }
         let (nodes, loaded) = (Api::<Node>::all(self.client.clone()), fingerprint(&self.loaded)?);
-        let patch = json!({ "metadata": { "annotations": { ANNOTATION: loaded } } });
+        let keys = self.node.is_control_plane().then_some(&loaded);
+        let patch = json!({ "metadata": { "annotations": { ANNOTATION: loaded, service_account::ANNOTATION: keys } } });
         nodes.patch(self.node.name(), &PatchParams::default(), &Patch::Merge(&patch)).await.context("annotating the Node")?;
         Ok(())
     }
@@ -99,7 +100,7 @@ impl Follower {
 
     /// Returns whether a restart is needed. `ca.crt` is written last, so an interrupted attempt is repeated.
     async fn worker(&self, rotation: &Rotation) -> Result<bool> {
-        let (layout, ca) = (&self.node.layout, rotation.cluster_ca()?);
+        let ca = rotation.cluster_ca()?;
         let is_obsolete = rotation.phase == Phase::Complete && ca.verified_bundle(rotation.phase, &self.loaded).is_err();
         if rotation.turn != Turn::Workers || is_obsolete || (self.has_applied(rotation)? && !self.has_outdated_certificate()?) {
             return Ok(false);
@@ -114,13 +115,7 @@ impl Follower {
             // The kubelet requests one when it starts without.
             layout::remove(&self.certificate_file("server"))?;
         }
-        let mut kubeconfig = Kubeconfig::read(&layout.kubelet_conf())?.context("kubelet.conf is missing")?;
-        for named in &mut kubeconfig.clusters {
-            named.cluster.certificate_authority_data = Some(base64::Engine::encode(&base64::engine::general_purpose::STANDARD, &bundle));
-            named.cluster.rest.remove("certificate-authority");
-        }
-        kubeconfig.write(&layout.kubelet_conf())?;
-        write(&layout.pki().join("ca.crt"), bundle.as_bytes(), CERTIFICATE_MODE)?;
+        steps::join::certificates::trust(&self.node, &bundle)?;
         Ok(true)
     }
 

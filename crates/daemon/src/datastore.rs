@@ -50,7 +50,8 @@ impl Datastore {
             let server = etcd::Server::init(options.clone(), &tasks).await.context("opening the etcd member")?;
             member = Some(etcd::Frontend::of_server(&server, &options));
             let (engine, serving, supervisor) = (server.store(), server.run(tasks.clone()), supervisor.clone());
-            let removed = "this control plane was removed from the cluster. To clean up the host: oxikube down --delete-data";
+            let removed = "this control plane was removed from the cluster. Its data is kept. To rejoin, run the command from \
+                           `oxikube token --control-plane` here. To clean up the host: oxikube leave";
             let exit = |ended: Result<(), etcd::Error>| {
                 ended.map_or_else(|error| Exit::Restart(format!("etcd failed: {error}")), |()| Exit::Fatal(removed.into()))
             };

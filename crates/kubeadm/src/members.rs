@@ -16,6 +16,8 @@ use crate::text::say;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// A learner starts within seconds of being added, unless its join was interrupted.
+const LEARNER_START: Duration = Duration::from_secs(15);
 const SETTLING: Duration = Duration::from_secs(60);
 
 /// A member that answers.
@@ -120,6 +122,29 @@ impl Etcd {
             Err(error) if list["header"]["member_id"] == own["ID"] && format!("{error:#}").contains("permanently removed") => Ok(true),
             result => result.map(|_| true),
         }
+    }
+
+    /// Removes learners that do not start. etcd admits one at a time, so an interrupted join would block all others.
+    pub async fn remove_abandoned_learners(&self) -> Result<()> {
+        let list = self.call("list", &json!({})).await?;
+        for learner in list["members"].as_array().context("etcd lists no members")? {
+            let address = learner["peerURLs"][0].as_str().and_then(client::servers::authority);
+            let Some(address) = address.filter(|_| learner["isLearner"] == true) else { continue };
+            let listens = async {
+                while tokio::net::TcpStream::connect(&address).await.is_err() {
+                    tokio::time::sleep(LOOK_AGAIN).await;
+                }
+            };
+            if tokio::time::timeout(LEARNER_START, listens).await.is_ok() {
+                continue;
+            }
+            // Only this host may be unable to reach it, and a promoted member must stay.
+            if self.call("list", &json!({})).await?["members"].as_array().is_some_and(|members| members.contains(learner)) {
+                self.change("remove", &json!({ "ID": learner["ID"] })).await?;
+                say!("Removed the etcd learner at {address}, whose join was interrupted.");
+            }
+        }
+        Ok(())
     }
 
     pub async fn has_member(&self, id: u64) -> Result<bool> {

@@ -18,10 +18,11 @@ const KUBELET: &str = "/var/lib/kubelet";
 
 /// All that a cluster makes in the folder of its state, and in that of its sockets. Both may have files of others, too.
 const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containerd.toml containerd.log kubectl servers notes guest.json \
-    settings.json settings.good.json settings.shared.json identity.json";
+    settings.json settings.good.json settings.shared.json epoch.json identity.json";
 const OF_BACKUPS: &str =
     "replaced restore.tmp restoring recovery.tar.gz binary.json backups.json backups.lock addons.applied etcd-port.foreign";
-const IN_RUN: &str = "containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid oxikube.sock oxikube.failure oxikube.fault";
+const IN_RUN: &str =
+    "containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid oxikube.sock oxikube.failure oxikube.fault oxikube.take-over";
 /// Further ones in the folder of the sockets. The machine's own containerd has the same in `/run`.
 const OF_RUNTIME: &str = "containerd runc";
 /// Further files in the folder of the state. Only these say that it is a cluster's: other programs use the other names, too.
@@ -154,6 +155,16 @@ impl Layout {
     /// What this node is.
     pub fn identity_file(&self) -> PathBuf {
         self.data.join("identity.json")
+    }
+
+    /// The [`crate::epoch::Record`].
+    pub fn epoch_file(&self) -> PathBuf {
+        self.data.join("epoch.json")
+    }
+
+    /// Asks the daemon to activate the epoch whose number it contains.
+    pub fn take_over_file(&self) -> PathBuf {
+        self.run.join("oxikube.take-over")
     }
 
     /// The settings of the last start.

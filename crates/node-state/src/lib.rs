@@ -4,6 +4,7 @@
 
 pub mod backup_ledger;
 pub mod config;
+pub mod epoch;
 pub mod identity;
 pub mod installation;
 pub mod layout;

@@ -20,6 +20,10 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 pub async fn run(layout: &Layout, mode: StopMode) -> Result<()> {
     preflight::as_root("leave")?;
     let node = Installation::require(layout)?;
+    if node_state::epoch::is_displaced(&node) && node.identity.joined.is_some() {
+        say!("node {}: this host is a clone or was superseded, so the cluster is left unchanged", node.name());
+        return down::run(&node.layout, true, mode).await;
+    }
     if node.is_control_plane() && !node.is_etcd_member() {
         bail!("this is the cluster's only control plane. To stop the cluster: oxikube down");
     }

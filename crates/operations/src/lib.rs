@@ -17,4 +17,5 @@ pub mod secrets_encrypt;
 pub mod start;
 pub mod status;
 pub mod support_bundle;
+pub mod take_over;
 pub mod token;

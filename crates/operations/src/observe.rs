@@ -26,6 +26,7 @@ pub async fn host(layout: &Layout, desired: Option<&Installation>) -> Result<Hos
         has_credentials: layout.kubelet_conf().exists(),
         has_bootstrap_token: layout.bootstrap_conf().exists(),
         credentials_expired: credentials::kubelet_certificate_expired(layout, base::clock::now()),
+        standing: Default::default(),
         peer_address_changed: desired.is_some_and(has_moved),
         restore_interrupted: layout.restore_marker().exists(),
         binary_changed: steps::backups::automatic::binary_changed(layout),

@@ -58,8 +58,8 @@ fn cluster(manifest: &Manifest, mut files: Files, snapshot: SnapshotFile) -> Res
     let sources = serde_json::from_slice(&take(origin.settings_file())?.content).context("the backup's settings")?;
     if saved.datastore == identity::Datastore::Member {
         say!(
-            "This node becomes the only control plane. Never start the others with their present data, or they form a second cluster: run \
-             `kubectl delete node` for each, then `oxikube down --delete-data` on it, and join it again."
+            "This node becomes the only control plane. To add another one back, run the command from `oxikube token --control-plane` on it. \
+             If it is lost: kubectl delete node NAME"
         );
     }
     Ok(Cluster {

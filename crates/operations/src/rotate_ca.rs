@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::core::v1::{Node, Secret};
-use client::{Api, Client};
-use kube::api::{DeleteParams, ListParams, PostParams};
+use client::{Api, Client, ResourceExt};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use node_state::{Installation, Layout};
 use steps::ca_rotation::authorities::Successors;
 use steps::ca_rotation::plan::{self, Next, Participant};
+pub use steps::ca_rotation::service_account::KeyChange;
 use steps::ca_rotation::{CLUSTER_CA, NAME, NAMESPACE, Phase, Rotation, Turn, config_maps, fingerprint};
 use steps::{preflight, probe, say};
 
@@ -20,6 +21,8 @@ const REPORT_DELAY: Duration = Duration::from_secs(3);
 pub struct Options {
     /// Stop before the old CAs are removed.
     pub keep_old: bool,
+    /// What happens to the service account key.
+    pub key_change: KeyChange,
     /// Workers that are not waited for.
     pub skipped: Vec<String>,
     /// How long to wait without progress.
@@ -30,7 +33,7 @@ enum Progress {
     Advanced,
     Waiting(String),
     Paused,
-    Complete,
+    Complete(KeyChange),
 }
 
 pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
@@ -52,8 +55,9 @@ pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
                 say!("The new CAs are in use, and the old ones are still trusted. To remove them: oxikube certificate rotate-ca");
                 break;
             }
-            Ok(Progress::Complete) => {
+            Ok(Progress::Complete(key_change)) => {
                 say!("The CAs are rotated. Client certificates and join commands from before no longer work. Take a new backup.");
+                say!("{}", describe(key_change));
                 break;
             }
             // Expected while this control plane restarts.
@@ -98,7 +102,11 @@ async fn begin(layout: &Layout, options: &Options) -> Result<()> {
     let client = connect(layout).await?;
     let (maps, mut nodes) = (config_maps(&client), participants(&client, options).await?);
     let stored = maps.get_opt(NAME).await?;
-    if stored.as_ref().map(Rotation::decode).transpose()?.is_some_and(|rotation| rotation.phase != Phase::Complete) {
+    if let Some(rotation) = stored.as_ref().map(Rotation::decode).transpose()?.filter(|rotation| rotation.phase != Phase::Complete) {
+        ensure!(
+            [KeyChange::Rotate, rotation.key_change].contains(&options.key_change),
+            "a rotation is in progress, and was begun without this flag for the service account key. Finish it without the flag"
+        );
         say!("Resuming the CA rotation.");
         return Ok(());
     }
@@ -114,10 +122,13 @@ async fn begin(layout: &Layout, options: &Options) -> Result<()> {
         "cannot rotate the CAs: {}. Start or upgrade these nodes, delete them, or leave a worker out with --skip-node",
         obstacles.join("; ")
     );
+    let key_change = supported(options.key_change, &nodes)?;
     // With the uploaded old keys, a control plane could join halfway through.
     delete_secret(&client, "kubeadm-certs").await?;
-    let rotation =
-        Rotation { phase: Phase::Trust, turn: Turn::Nobody, authorities: publish(&client, layout, successors).await?.authorities };
+    let Successors { authorities, keys } = publish(&client, layout, successors).await?;
+    // An interrupted run of an earlier release has stored no such key.
+    let key_change = if keys.contains_key(steps::ca_rotation::service_account::STEM) { key_change } else { KeyChange::Keep };
+    let rotation = Rotation { phase: Phase::Trust, turn: Turn::Nobody, authorities, key_change };
     match stored {
         Some(map) => maps.replace(NAME, &PostParams::default(), &rotation.encode(map)?).await?,
         None => maps.create(&PostParams::default(), &rotation.encode(Default::default())?).await?,
@@ -154,10 +165,11 @@ async fn step(layout: &Layout, options: &Options) -> Result<Progress> {
         Phase::Trust => "[1/3] Trusting the new CAs",
         Phase::Reissue => "[2/3] Reissuing certificates",
         Phase::Retire => "[3/3] Removing the old CAs",
-        Phase::Complete => return Ok(Progress::Complete),
+        Phase::Complete => return Ok(Progress::Complete(rotation.key_change)),
     };
     let wanted = fingerprint(&rotation.cluster_ca()?.bundle(rotation.phase))?;
-    match plan::next(rotation.phase, &rotation.turn, &wanted, &participants(&client, options).await?) {
+    let nodes = participants(&client, options).await?;
+    match plan::next(rotation.phase, &rotation.turn, &wanted, &nodes) {
         Next::WaitFor(mut names) => {
             let more = names.split_off(names.len().min(5)).len();
             names.extend((more > 0).then(|| format!("and {more} more")));
@@ -165,11 +177,55 @@ async fn step(layout: &Layout, options: &Options) -> Result<Progress> {
         }
         Next::Advance(Phase::Retire, Turn::Nobody) if options.keep_old => Ok(Progress::Paused),
         Next::Advance(phase, turn) => {
+            // A control plane may have been rolled back during the last phase.
+            let key_change =
+                if turn == Turn::Nobody { supported(rotation.key_change, &nodes).unwrap_or_default() } else { rotation.key_change };
+            if (phase, &turn, key_change) == (Phase::Retire, &Turn::Nobody, KeyChange::Revoke) {
+                reissue_token_secrets(&client).await?;
+            }
             if phase == Phase::Retire {
                 delete_secret(&client, NAME).await?;
             }
-            config_maps(&client).replace(NAME, &PostParams::default(), &Rotation { phase, turn, ..rotation }.encode(map)?).await?;
+            config_maps(&client)
+                .replace(NAME, &PostParams::default(), &Rotation { phase, turn, key_change, ..rotation }.encode(map)?)
+                .await?;
             Ok(Progress::Advanced)
+        }
+    }
+}
+
+/// A control plane of an earlier release would reject tokens that the new key has signed.
+fn supported(wanted: KeyChange, nodes: &[Participant]) -> Result<KeyChange> {
+    let older = nodes.iter().find(|node| wanted != KeyChange::Keep && node.is_control_plane && !node.rotates_key);
+    let Some(Participant { name, .. }) = older else { return Ok(wanted) };
+    let problem = format!("control plane {name} runs a release that cannot rotate the service account key");
+    ensure!(wanted != KeyChange::Revoke, "--revoke-tokens: {problem}. Upgrade it first");
+    say!("Warning: {problem}, so the old key stays valid. Upgrade it, and rotate again.");
+    Ok(KeyChange::Keep)
+}
+
+/// The token controller fills them again, with the new key.
+async fn reissue_token_secrets(client: &Client) -> Result<()> {
+    let selected = ListParams::default().fields(&format!("type={}", api::legacy_token::SECRET_TYPE));
+    let patch = Patch::Merge(serde_json::json!({ "data": { api::legacy_token::TOKEN: null } }));
+    for secret in Api::<Secret>::all(client.clone()).list(&selected).await?.items {
+        let (namespace, name) = (secret.namespace().unwrap_or_default(), secret.name_any());
+        match Api::<Secret>::namespaced(client.clone(), &namespace).patch(&name, &PatchParams::default(), &patch).await {
+            Err(kube::Error::Api(status)) if status.code < 500 => say!("Warning: recreate Secret {namespace}/{name}: {}", status.message),
+            patched => _ = patched?,
+        }
+    }
+    Ok(())
+}
+
+fn describe(key_change: KeyChange) -> &'static str {
+    match key_change {
+        KeyChange::Keep => "The previous service account key is still valid.",
+        KeyChange::Rotate => {
+            "The service account key is rotated. Of the earlier tokens, only those of existing pods and Secrets stay valid."
+        }
+        KeyChange::Revoke => {
+            "The service account key is rotated, and all earlier tokens are revoked. Restart pods that do not reload theirs."
         }
     }
 }

@@ -62,14 +62,19 @@ async fn plan_and_apply(request: &Request, layout: &Layout) -> Result<Outcome> {
     let config = Config::from_values(&values)?;
     base::logging::init(config.verbosity.into());
     let desired = existing.as_ref().map(|node| node.with_sources(sources.clone())).transpose()?;
-    let host = observe::host(layout, desired.as_ref()).await?;
+    let mut host = observe::host(layout, desired.as_ref()).await?;
     let intent = intent(request, &config, existing.is_some() && host.has_credentials)?;
+    if let Some(node) = &existing {
+        let url = if let Intent::Join(url) = &intent { Some(url.as_str()) } else { None };
+        host.standing = join::rejoin::standing(node, &config, url).await?;
+    }
     let plan = plan::plan(&intent, &config, existing.as_ref().map(|node| (&node.identity, &node.config)), &host)?;
     let mut node = Installation { layout: layout.clone(), identity: plan.identity, sources, config: config.clone() };
     if plan.steps.is_empty() {
         if request.mode == Mode::Background {
             node.save()?;
             progress::follow(progress::Process::Running, &node).await?;
+            join::worker::confirm_connected(&node).await?;
         }
         return Ok(Outcome { node, steps: plan.steps });
     }

@@ -58,6 +58,8 @@ enum Command {
     Backup(Box<commands::backup::Command>),
     /// Make this control plane the only one, after the others are permanently lost
     RecoverQuorum(commands::Directories),
+    /// Make a cluster that was restored at a new address replace its original
+    TakeOver(commands::take_over::Options),
     /// Take over a kubeadm cluster from its etcd snapshot and certificates
     Migrate(Box<commands::migrate::Options>),
     /// Inspect the encryption of Secrets at rest, or rotate its keys
@@ -161,6 +163,7 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::SupportBundle(options) => commands::support_bundle::run(options).await,
         Command::Backup(command) => commands::backup::run(*command).await,
         Command::RecoverQuorum(directories) => commands::backup::recover_quorum(directories).await,
+        Command::TakeOver(options) => commands::take_over::run(options).await,
         Command::Migrate(options) => commands::migrate::run(*options).await,
         Command::SecretsEncrypt(command) => commands::secrets_encrypt::run(command).await,
         Command::Config(command) => commands::config::run(command),

@@ -15,6 +15,7 @@ pub mod cleanup;
 pub mod cluster_settings;
 pub mod components;
 pub mod credentials;
+pub mod epoch;
 pub mod etcd_config;
 pub mod external_cni;
 pub mod external_runtime;

@@ -44,7 +44,8 @@ pub async fn node_ready(client: &Client, name: &str, since: jiff::Timestamp) -> 
         .context("the API server does not respond")?
         .with_context(|| format!("getting node {name}"))?;
     // If the clock was stepped back during boot, the heartbeat cannot be judged.
-    let is_fresh = ready_since(&node)?.as_second() >= since.as_second() || base::clock::now() < since;
+    let now = base::clock::now();
+    let is_fresh = (since.as_second()..=now.as_second()).contains(&ready_since(&node)?.as_second()) || now < since;
     ensure!(is_fresh, "the kubelet has not reported its status yet");
     Ok(())
 }

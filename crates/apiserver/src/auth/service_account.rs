@@ -11,6 +11,7 @@ use base::Boxed;
 use base::clock;
 use bytes::Bytes;
 use pki::jws::{self, SigningKey, VerifyingKey};
+use pki::service_account::RetiredKey;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -85,6 +86,8 @@ pub struct ServiceAccounts {
     signing: Option<Signing>,
     /// None where a plugin signs: it has them.
     keys: Vec<VerifyingKey>,
+    /// With the time at which a rotation replaced each.
+    retired: Vec<(VerifyingKey, jiff::Timestamp)>,
     /// The first one signs.
     issuers: Vec<String>,
     audiences: Vec<String>,
@@ -98,10 +101,14 @@ pub struct ServiceAccounts {
 impl ServiceAccounts {
     pub fn new(options: &AuthOptions, objects: &Objects) -> Result<Self, AuthError> {
         let bad = |flag: &str, error: pki::Error| AuthError(format!("{flag}: {error}"));
-        let mut keys = Vec::new();
+        let (mut keys, mut retired) = (Vec::new(), Vec::new());
         for path in &options.service_account_key_file {
-            let read = pki::files::read_required(path).and_then(|pem| VerifyingKey::all_from_pem(&pem).map_err(|e| e.in_file(path)));
-            keys.extend(read.map_err(|e| bad("--service-account-key-file", e))?);
+            let bad = |error: pki::Error| bad("--service-account-key-file", error.in_file(path));
+            let pem = pki::files::read_required(path).map_err(bad)?;
+            keys.extend(VerifyingKey::all_from_pem(&pem).map_err(bad)?);
+            for key in RetiredKey::all_in(&pem) {
+                retired.push((VerifyingKey::from_der(&key.public_der).map_err(bad)?, key.since));
+            }
         }
         let signing = match &options.service_account_signing_key_file {
             None => None,
@@ -137,6 +144,7 @@ impl ServiceAccounts {
             objects: objects.clone(),
             signing: signing.map(|key| Signing::Own(Box::new(key))).or(endpoint.map(|path| Signing::Others(Arc::new(Signer::new(path))))),
             keys,
+            retired,
             issuers: options.service_account_issuer.clone(),
             audiences: audiences.clone(),
             max_seconds,
@@ -184,6 +192,20 @@ impl ServiceAccounts {
         }
     }
 
+    /// The claims of a token that is signed with a retired key, and when that was retired.
+    fn opened_by_retired(&self, token: &str) -> Option<(Vec<u8>, jiff::Timestamp)> {
+        self.retired.iter().find_map(|(key, since)| Some((jws::verify(token, std::slice::from_ref(key))?, *since)))
+    }
+
+    /// Many programs read their token only once, so a retired key stays valid for the pods that it may have signed for.
+    fn of_surviving_pod(&self, token: &str) -> Option<Vec<u8>> {
+        let (claims, retired) = self.opened_by_retired(token)?;
+        let private = serde_json::from_slice::<Claims>(&claims).ok()?.kubernetes;
+        let pod: Arc<Pod> = self.objects.get(Some(&private.namespace), &private.pod?.name)?;
+        let is_its_account = pod.spec.as_ref()?.service_account_name.as_ref() == Some(&private.serviceaccount.name);
+        (is_its_account && pod.metadata.creation_timestamp.as_ref()?.0 <= retired).then_some(claims)
+    }
+
     /// The keys that others may know.
     fn shown(&self) -> Vec<serde_json::Value> {
         match self.signer() {
@@ -207,7 +229,7 @@ impl ServiceAccounts {
         if !self.issuers.iter().any(|ours| issuer == ours) {
             return None;
         }
-        let claims: Claims = serde_json::from_slice(&self.opened(token)?).ok()?;
+        let claims: Claims = serde_json::from_slice(&self.opened(token).or_else(|| self.of_surviving_pod(token))?).ok()?;
         let good_for: Vec<String> = audiences.iter().filter(|a| claims.aud.contains(a)).cloned().collect();
         if good_for.is_empty() {
             return None;
@@ -223,7 +245,9 @@ impl ServiceAccounts {
 
     /// A token out of a Secret names no audience: it is good for this API.
     fn verify_legacy(&self, token: &str, audiences: &[String]) -> Option<(UserInfo, Vec<String>)> {
-        let claims: api::legacy_token::Claims = serde_json::from_slice(&self.opened(token)?).ok()?;
+        // A retired key cannot forge one, because it must equal the token in the Secret.
+        let signed = self.opened(token).or_else(|| Some(self.opened_by_retired(token)?.0))?;
+        let claims: api::legacy_token::Claims = serde_json::from_slice(&signed).ok()?;
         let good_for: Vec<String> = audiences.iter().filter(|a| self.audiences.contains(a)).cloned().collect();
         if good_for.is_empty() && !self.audiences.is_empty() {
             return None;

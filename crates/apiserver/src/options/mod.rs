@@ -28,6 +28,9 @@ pub struct Options {
     /// Whether the rest of the control plane runs in this process, where no port answers for it.
     #[arg(skip)]
     pub shares_process: bool,
+    /// Keeps out the nodes of the cluster's other epochs.
+    #[arg(skip)]
+    pub node_gate: Option<std::sync::Arc<dyn crate::NodeGate>>,
     /// Leaves `metrics.k8s.io` to a metrics-server that the operator installs.
     #[arg(skip)]
     pub disable_resource_metrics: bool,

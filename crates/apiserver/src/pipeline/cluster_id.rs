@@ -6,11 +6,19 @@ use http::HeaderMap;
 
 use crate::cache::Objects;
 
-/// A cluster's ID is the UID of its `kube-system` namespace.
-pub fn check(objects: &Objects, headers: &HeaderMap) -> Result<(), StatusError> {
-    let Some(expected) = headers.get(client::servers::CLUSTER_ID) else { return Ok(()) };
+/// Sees the requests that are pinned to this cluster, before authentication. Must not block.
+pub trait NodeGate: std::fmt::Debug + Send + Sync {
+    /// Refuses the request, lets it pass, or returns the JSON response to it.
+    fn intercept(&self, path: &str, headers: &HeaderMap) -> Result<Option<String>, StatusError>;
+}
+
+/// A cluster's ID is the UID of its `kube-system` namespace. Returns the response of `gate`, if it has one.
+pub fn check(objects: &Objects, gate: Option<&dyn NodeGate>, path: &str, headers: &HeaderMap) -> Result<Option<String>, StatusError> {
+    let Some(expected) = headers.get(client::servers::CLUSTER_ID) else { return Ok(None) };
     match objects.get::<Namespace>(None, "kube-system") {
-        Some(namespace) if namespace.metadata.uid.as_ref().is_some_and(|uid| expected == uid) => Ok(()),
+        Some(namespace) if namespace.metadata.uid.as_ref().is_some_and(|uid| expected == uid) => {
+            gate.map_or(Ok(None), |gate| gate.intercept(path, headers))
+        }
         _ => Err(StatusError::new(Reason::ServiceUnavailable, "this API server does not belong to the cluster that the client has joined")),
     }
 }

@@ -3,7 +3,7 @@
 mod audited;
 mod body;
 mod call;
-mod cluster_id;
+pub mod cluster_id;
 mod components;
 pub(crate) mod convert;
 mod create;
@@ -156,7 +156,9 @@ async fn serve(
     record: &Arc<Record>,
 ) -> Result<Response<Body>, StatusError> {
     let (mut parts, body) = request.into_parts();
-    cluster_id::check(&core.objects, &parts.headers)?;
+    if let Some(json) = cluster_id::check(&core.objects, core.options.node_gate.as_deref(), parts.uri.path(), &parts.headers)? {
+        return Ok(response::json(200, bytes::Bytes::from(json)));
+    }
     let asked = Asked::of(&parts);
     seen.is_pretty = crate::transport::negotiate::is_pretty(&parts.headers, &asked.query);
     let user = audited::identify(core, &mut parts, &asked, record).await?;

@@ -40,7 +40,9 @@ impl MembershipReconciler {
 
 /// The names of members that are nodes.
 async fn nodes_of(members: &[Member], nodes: &Api<Node>) -> Result<BTreeSet<String>, kube::Error> {
-    let found = futures::future::try_join_all(members.iter().map(|member| nodes.get_opt(&member.name))).await?;
+    // A learner that never started has no name.
+    let lookups: Vec<_> = members.iter().filter(|member| !member.name.is_empty()).map(|member| nodes.get_opt(&member.name)).collect();
+    let found = futures::future::try_join_all(lookups).await?;
     Ok(found.iter().flatten().map(ResourceExt::name_any).collect())
 }
 
@@ -50,7 +52,7 @@ pub async fn keep(engine: Engine, client: Client) {
         tokio::time::sleep(LOOK_AGAIN).await;
         let Some(status) = engine.raft_status() else { continue };
         let mut others = engine.members();
-        others.retain(|member| member.id != status.member_id && !member.name.is_empty());
+        others.retain(|member| member.id != status.member_id && (member.is_learner || !member.name.is_empty()));
         let nodes = match nodes_of(&others, &all).await {
             Ok(nodes) => nodes,
             Err(error) => {

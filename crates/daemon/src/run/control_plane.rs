@@ -23,6 +23,7 @@ use super::ingress;
 use super::node::{self, Agents};
 use crate::access::{self, Access};
 use crate::datastore::Datastore;
+use crate::epoch::control_plane::Guard;
 use crate::ha::{conversion, membership, settings};
 use crate::metrics::Endpoint;
 use crate::supervisor::{Election, Exit, Supervisor};
@@ -46,10 +47,11 @@ pub async fn start(node: &mut Installation, supervisor: &Supervisor, slot: &mut 
         notes::tell(&node.layout, &text);
     }
     credentials::ensure(node)?;
+    let epoch = Guard::start(node, supervisor).await?;
     let datastore = &*slot.insert(Datastore::open(node, supervisor).await?);
     let runtime = node::start_runtime(Arc::new(node.clone()), supervisor);
     let (cni_directory, plane) = tokio::try_join!(runtime, async {
-        let plane = start_apiserver(node, supervisor, datastore).await?;
+        let plane = start_apiserver(node, supervisor, datastore, epoch).await?;
         tokio::try_join!(plane.start_controllers(), plane.start_addons())?;
         Ok(plane)
     })?;
@@ -63,8 +65,8 @@ pub async fn start(node: &mut Installation, supervisor: &Supervisor, slot: &mut 
     Ok(plane.admin)
 }
 
-async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datastore: &Datastore) -> Result<ControlPlane> {
-    datastore.ready(supervisor).await?;
+async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datastore: &Datastore, epoch: Guard) -> Result<ControlPlane> {
+    epoch.load(&datastore.engine, datastore.ready(supervisor)).await?;
     supervisor.waiting(Stage::ApiServer, "the control plane is starting");
     let is_lost = node.identity.cluster_id.is_some() && datastore.engine.key_count() == 0;
     ensure!(!is_lost, "the datastore is empty, but this node belongs to an existing cluster. Run `oxikube backup restore`");
@@ -75,10 +77,11 @@ async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datas
     }
     let (tasks, options) = (supervisor.essential("kube-apiserver"), components::apiserver(node)?);
     let others = etcd_config::override_stores(&options, &tasks)?;
-    let server = ApiServer::over(options, datastore.kv(), others)?;
+    let server = ApiServer::over(apiserver::Options { node_gate: Some(epoch.gate.clone()), ..options }, datastore.kv(), others)?;
     super::kms::serve(&server, &tasks, node, supervisor).await?;
     let admin = access::in_process(&server, "oxikube", "oxikube", &["system:masters"]);
     pin_identity(node, &admin, datastore).await?;
+    epoch.serve(node, &datastore.engine, &admin).await?;
     steps::secrets_encryption::start(node, &server, &admin).await?;
     let caches = (!node.is_etcd_member()).then(|| Common::start(client(&server, "kube-controller-manager"), tasks));
     Ok(ControlPlane { node: Arc::new(node.clone()), supervisor: supervisor.clone(), server, admin, caches })

@@ -70,7 +70,10 @@ pub async fn daemon(mut node: Installation) -> Result<()> {
             kubeadm::daemon::remove_pid(&layout.pid_file());
             return Ok(());
         }
-        Exit::Fatal(cause) => bail!(cause),
+        Exit::Fatal(cause) => {
+            crate::epoch::stop_pods_if_fenced(&node).await;
+            bail!(cause)
+        }
         Exit::ConvertDatastore => tracing::info!("restarting as an etcd member"),
         Exit::Restart(reason) => {
             tracing::warn!(reason, "restarting the daemon; pods keep running");
@@ -84,6 +87,7 @@ async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut
     let since = base::clock::now();
     steps::permissions::enforce(&node.layout, node.has_managed_runtime())?;
     crate::address_watch::follow(node, supervisor)?;
+    crate::clock_watch::start(supervisor);
     let client = match node.is_control_plane() {
         true => control_plane::start(node, supervisor, datastore).await?,
         false => worker::start(node, supervisor).await?,

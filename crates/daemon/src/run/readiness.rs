@@ -35,8 +35,24 @@ pub async fn wait(node: &Installation, client: &Client, supervisor: &Supervisor,
             tokio::time::sleep((started.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_secs(2))).await;
         }
     }
+    serving_certificate(node).await;
     layout::write_json(&node.layout.good_settings_file(), &node.sources)?;
     supervisor.update(|report| report.readiness = Readiness::Ready);
     tracing::info!("the node is ready");
     Ok(())
+}
+
+/// `exec` and `logs` need it. The wait is bounded, because the operator may approve such certificates by hand.
+async fn serving_certificate(node: &Installation) {
+    use steps::join::certificates::{Purpose, is_valid};
+    let issued = async {
+        while !node.is_control_plane() && !is_valid(node, Purpose::Server) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    if tokio::time::timeout(Duration::from_secs(15), issued).await.is_err() {
+        let text =
+            "The kubelet has no serving certificate from the cluster yet, so `kubectl exec` and `logs` may fail. See: kubectl get csr";
+        node_state::notes::tell(&node.layout, text);
+    }
 }

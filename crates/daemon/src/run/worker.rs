@@ -22,6 +22,8 @@ pub async fn start(node: &Installation, supervisor: &Supervisor) -> Result<Clien
     node.register_servers();
     let node = Arc::new(node.clone());
     let (cni_directory, client) = tokio::try_join!(node::start_runtime(node.clone(), supervisor), connect(&node, supervisor))?;
+    crate::epoch::worker::start(&node, &client, supervisor);
+    crate::epoch::claim::acquire(&node, &client, supervisor).await?;
     let (own, api, handle) = (node.clone(), client.clone(), supervisor.clone());
     supervisor.keep("cluster-settings", move || follow_settings(own.clone(), api.clone(), handle.clone()));
     super::ingress::start_on_worker(&node, &client, supervisor).await?;
@@ -31,9 +33,10 @@ pub async fn start(node: &Installation, supervisor: &Supervisor) -> Result<Clien
 
 async fn connect(node: &Installation, supervisor: &Supervisor) -> Result<Client> {
     supervisor.waiting(Stage::ApiServer, "waiting for the kubelet's certificate");
-    kubelet::bootstrap::ensure(&components::kubelet(node, &node.addresses()?)?)
-        .await
-        .context("cannot obtain the node's credentials. Run `oxikube token` on a control plane, and join again")?;
+    steps::join::certificates::repair(node)?;
+    kubelet::bootstrap::ensure(&components::kubelet(node, &node.addresses()?)?).await.context(
+        "cannot obtain the node's credentials. If this host's clock is right, run `oxikube token` on a control plane, and join again",
+    )?;
     layout::remove(&node.layout.bootstrap_conf())?;
     supervisor.waiting(Stage::ApiServer, format!("waiting for the API server at {}", node.endpoint()?));
     let kubeconfig = node.layout.kubelet_conf();

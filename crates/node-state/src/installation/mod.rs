@@ -54,6 +54,9 @@ impl Installation {
             if let Some(id) = &self.identity.cluster_id {
                 client::servers::pin_cluster(&joined.endpoint, id);
             }
+            if let Some(epoch) = crate::epoch::Record::read(self).ok().and_then(|record| record.epoch) {
+                client::servers::pin_epoch(&joined.endpoint, epoch.number);
+            }
         }
     }
 

@@ -38,6 +38,24 @@ pub fn to_host(cluster: &Cluster, layout: &Layout, existing: Option<&Installatio
     Ok((node, files))
 }
 
+/// Adds the record of the new epoch to `files`, and keeps this host's keys if they are newer. Returns a test for datastore keys to leave out.
+pub fn to_new_epoch(
+    cluster: &Cluster,
+    node: &Installation,
+    existing: Option<&Installation>,
+    files: &mut Files,
+) -> Result<fn(&[u8]) -> bool> {
+    if cluster.is_from_backup {
+        let epoch = steps::epoch::after_restore(node, existing, &cluster.snapshot, files)?;
+        files.insert(node.layout.epoch_file(), serde_json::to_vec_pretty(&node_state::epoch::Record::new(node, Some(epoch)))?);
+        if steps::ca_rotation::restore::keep_newer_keys(&node.layout, files)? {
+            say!("The CAs were rotated after this backup. The node keeps its current CAs and service account key.");
+            return Ok(steps::ca_rotation::restore::is_rotation_state);
+        }
+    }
+    Ok(|_| false)
+}
+
 /// Rewrites the settings that name a file under `from`.
 pub fn relocate(sources: &mut Sources, from: &Path, to: &Path) -> Result<()> {
     map_paths(sources, &|path| Some(to.join(path.strip_prefix(from).ok()?)))

@@ -6,10 +6,8 @@ mod rehearse;
 mod replace;
 
 use std::fs::File;
-use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use backup::{AtPath, Destination, Files, Scratch};
@@ -28,8 +26,6 @@ pub use self::replace::check_recovery;
 use crate::plan::Refusal;
 use crate::plan::restore::{Host, Step, plan};
 use crate::{down, start};
-
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where and how to install.
 pub struct Target {
@@ -124,13 +120,17 @@ impl Staging {
 
     /// Returns the started node, or `None` after a dry run.
     pub async fn install(self, cluster: Cluster, target: &Target) -> Result<Option<Installation>> {
-        let (node, files) = adapt::to_host(&cluster, &self.layout, self.existing.as_ref(), &target.changes)?;
+        let (node, mut files) = adapt::to_host(&cluster, &self.layout, self.existing.as_ref(), &target.changes)?;
+        let is_obsolete = adapt::to_new_epoch(&cluster, &node, self.existing.as_ref(), &mut files)?;
         let host = self.observe(&node, &files)?;
         let steps = plan(&host, target.force)?;
         let request = format!("/configmaps/kube-system/{}", ha_request::REQUEST);
         // These describe the previous control planes.
         let keep = |key: &[u8]| {
-            !(key.starts_with(b"/registry/masterleases/") || key.ends_with(request.as_bytes()) || key == cluster_settings::KEY.as_bytes())
+            !(is_obsolete(key)
+                || key.starts_with(b"/registry/masterleases/")
+                || key.ends_with(request.as_bytes())
+                || key == cluster_settings::KEY.as_bytes())
         };
         backup::datastore::restore(&cluster.snapshot, &self.datastore(), &keep, &mut steps::backups::terminal_progress())?;
         self.check(&cluster, &node, &files, target).await?;
@@ -202,11 +202,8 @@ async fn start_node(layout: Layout) -> Result<Installation> {
     Installation::require(&request.layout)
 }
 
-/// The other control planes, as last seen, whose etcd still accepts connections.
+/// The other control planes, as last seen, that are still running.
 pub fn live_peers(node: &Installation) -> Vec<String> {
-    let servers = std::fs::read_to_string(node.layout.servers_file()).unwrap_or_default();
-    let addresses = servers.lines().filter_map(|server| Some(server.parse::<SocketAddr>().ok()?.ip()));
-    let peers = addresses.filter(|ip| node.is_etcd_member() && node.address().ok() != Some(*ip));
-    let live = peers.filter(|ip| TcpStream::connect_timeout(&(*ip, node.config.etcd_peer_port).into(), PEER_TIMEOUT).is_ok());
-    live.map(|ip| ip.to_string()).collect()
+    let peers = if node.is_etcd_member() { steps::epoch::last_known(node).control_planes } else { Vec::new() };
+    steps::epoch::running(node, &peers).iter().map(|peer| peer.ip().to_string()).collect()
 }

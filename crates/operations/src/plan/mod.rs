@@ -10,6 +10,7 @@ use std::fmt;
 use node_state::config::{self, Config, Scope};
 use node_state::identity::{Datastore, Identity, Role};
 use node_state::layout::Layout;
+use steps::join::rejoin::Standing;
 
 pub use self::refusal::Refusal;
 
@@ -36,6 +37,7 @@ pub struct Host {
     pub has_credentials: bool,
     pub has_bootstrap_token: bool,
     pub credentials_expired: bool,
+    pub standing: Standing,
     pub peer_address_changed: bool,
     pub restore_interrupted: bool,
     /// Another binary opened the datastore last.
@@ -93,7 +95,7 @@ impl fmt::Display for Step {
             Self::JoinWorker(url) => write!(f, "join the cluster at {url} as a worker"),
             Self::JoinControlPlane(url) => write!(f, "join the cluster at {url} as a control plane and etcd member"),
             Self::Relocate(url) => write!(f, "verify that {url} is this node's cluster, and switch to that address"),
-            Self::RenewCredentials(url) => write!(f, "request a new kubelet certificate from {url}"),
+            Self::RenewCredentials(url) => write!(f, "adopt the CA and epoch of {url}, and request the certificates that this node lacks"),
             Self::BackUp => write!(f, "take a pre-upgrade backup"),
             Self::KeepPreviousBinary => write!(f, "keep the running binary for `oxikube rollback`"),
             Self::Stop(changes) => write!(f, "stop the daemon, leaving pods running, to apply: {}", changes.join(", ")),
@@ -116,8 +118,13 @@ pub fn plan(intent: &Intent, config: &Config, existing: Option<(&Identity, &Conf
     if host.restore_interrupted {
         return Err(Refusal::RestoreInterrupted);
     }
+    if let Standing::Fenced(fence) = &host.standing {
+        return Err(Refusal::Fenced(fence.clone()));
+    }
     // A worker that never received a certificate starts over when it is given a join command.
-    let is_retry = |identity: &Identity| identity.role == Role::Worker && !host.has_credentials && matches!(intent, Intent::Join(_));
+    let is_retry = |identity: &Identity| {
+        identity.role == Role::Worker && (!host.has_credentials || host.standing == Standing::Clone) && matches!(intent, Intent::Join(_))
+    };
     let (mut plan, mut changes) = match existing.filter(|(identity, _)| !is_retry(identity)) {
         Some((identity, previous)) => (existing_node(intent, config, identity, previous, host)?, config.changed_from(previous)),
         None if existing.is_none() && host.process.is_some() => return Err(Refusal::RunDirectoryInUse(host.layout.run.clone())),
@@ -125,7 +132,7 @@ pub fn plan(intent: &Intent, config: &Config, existing: Option<(&Identity, &Conf
     };
     let has_data = existing.is_some_and(|(identity, _)| identity.role == Role::ControlPlane && identity.initialized);
     let is_upgrade = host.process.as_ref().map_or(host.binary_changed, |process| process.other_binary);
-    let mut backup = (has_data && is_upgrade && config.backup_before_upgrade).then_some(Step::BackUp);
+    let mut backup = (has_data && host.standing != Standing::Removed && is_upgrade && config.backup_before_upgrade).then_some(Step::BackUp);
     if let Some(process) = &host.process {
         changes.extend(process.outdated.iter().cloned());
         changes.extend((!plan.steps.is_empty()).then(|| "join command".to_owned()));
@@ -182,6 +189,13 @@ fn found_datastore(host: &Host) -> Result<Option<Datastore>, Refusal> {
 }
 
 fn existing_node(intent: &Intent, config: &Config, identity: &Identity, previous: &Config, host: &Host) -> Result<Plan, Refusal> {
+    if let (Standing::Removed, Intent::Join(url)) = (&host.standing, intent) {
+        let name = config.node_name.clone().unwrap_or_else(|| identity.node_name.clone());
+        return Ok(Plan {
+            identity: Identity::new(Role::ControlPlane, Datastore::Member, name),
+            steps: vec![Step::JoinControlPlane(url.clone())],
+        });
+    }
     if identity.joined.is_none() && *intent != Intent::Up {
         return Err(Refusal::HasOwnCluster(host.layout.data.clone()));
     }
@@ -194,8 +208,8 @@ fn existing_node(intent: &Intent, config: &Config, identity: &Identity, previous
         (Role::ControlPlane, ..) if host.peer_address_changed => return Err(Refusal::PeerAddressChanged(identity.node_name)),
         (Role::Worker, ..) if config.control_plane => return Err(Refusal::Promotion),
         (Role::Worker, Intent::Join(url), Some(joined)) => {
+            steps.extend((host.credentials_expired || host.standing == Standing::Outdated).then(|| Step::RenewCredentials(url.clone())));
             steps.extend((![&joined.endpoint, &joined.server].contains(&url)).then(|| Step::Relocate(url.clone())));
-            steps.extend(host.credentials_expired.then(|| Step::RenewCredentials(url.clone())));
         }
         (Role::Worker, ..) if !host.has_credentials && !host.has_bootstrap_token => return Err(Refusal::NoServer),
         _ => {}

@@ -10,6 +10,8 @@ pub enum Refusal {
     HasOwnCluster(PathBuf),
     #[error("this node is a worker. To make it a control plane, run `oxikube leave` and join again")]
     Promotion,
+    #[error(transparent)]
+    Fenced(node_state::epoch::Fence),
     #[error("this would overwrite existing data, such as {}. To replace it: --force", .0.display())]
     WouldOverwrite(PathBuf),
     #[error("other control planes are still running ({0}), and would form a second cluster. Stop them first: oxikube down")]
@@ -52,8 +54,8 @@ pub enum Refusal {
     CaMissing(PathBuf),
     #[error(
         "this node's address has changed, but the other etcd members know it by the previous one. Restore that address or select it with --node-ip. \
-         Otherwise run `kubectl delete node {0}` and `oxikube token --control-plane` on another control plane, then `oxikube down --delete-data` \
-         and the join command here"
+         Otherwise run the command from `oxikube token --control-plane` here: on a cloned disk with another --node-name, and if the node has \
+         moved, after `kubectl delete node {0}`"
     )]
     PeerAddressChanged(String),
 }

@@ -25,6 +25,7 @@ fn fresh() -> Case {
         has_credentials: false,
         has_bootstrap_token: false,
         credentials_expired: false,
+        standing: Standing::Member,
         peer_address_changed: false,
         restore_interrupted: false,
         binary_changed: false,

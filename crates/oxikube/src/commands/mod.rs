@@ -15,6 +15,7 @@ pub mod secrets_encrypt;
 mod settings;
 pub mod status;
 pub mod support_bundle;
+pub mod take_over;
 pub mod token;
 pub mod up;
 pub mod version;

@@ -10,9 +10,8 @@ use pki::verify::is_signed_by;
 use pki::{Authority, Certificate};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyUsagePurpose};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
-use super::{AUTHORITIES, CLUSTER_CA, KEY, NAME, Phase, files};
+use super::{AUTHORITIES, CLUSTER_CA, KEY, NAME, Phase, files, service_account};
 
 /// A process keeps verifying the API server across this many rotations. Some TLS clients accept only six intermediates.
 const CROSS_SIGNED_GENERATIONS: usize = 4;
@@ -78,11 +77,12 @@ impl Successors {
             successors.keys.insert(stem.into(), new.key.to_pem());
             successors.authorities.insert(stem.into(), Succession { old: to_pem(&old.certificate.der), new: new.certificate_pem, cross });
         }
+        successors.keys.insert(service_account::STEM.into(), pki::PrivateKey::generate()?.to_pem());
         Ok(successors)
     }
 
     pub fn encrypt(&self, layout: &Layout) -> Result<Secret> {
-        let bytes = kubeadm::encrypt(&kubeadm::cipher(&wrapping_key(layout)?)?, &serde_json::to_vec(self)?)?;
+        let bytes = service_account::encrypt(layout, NAME, &serde_json::to_vec(self)?)?;
         let mut secret = Secret { data: Some([(KEY.to_owned(), api::ByteString(bytes))].into()), ..Secret::default() };
         secret.metadata.name = Some(NAME.into());
         Ok(secret)
@@ -90,16 +90,10 @@ impl Successors {
 
     pub fn decrypt(secret: &Secret, layout: &Layout) -> Result<Self> {
         let bytes = secret.data.as_ref().and_then(|data| data.get(KEY)).with_context(|| format!("Secret {NAME} has no key {KEY}"))?;
-        let json = kubeadm::decrypt(&kubeadm::cipher(&wrapping_key(layout)?)?, &bytes.0).ok();
-        json.and_then(|json| serde_json::from_slice(&json).ok())
+        let json = service_account::decrypt(layout, NAME, &bytes.0)?;
+        json.and_then(|(json, _)| serde_json::from_slice(&json).ok())
             .with_context(|| format!("Secret {NAME} cannot be decrypted with this node's sa.key"))
     }
-}
-
-/// Every control plane has `sa.key`, and no reader of Secrets or snapshots does.
-fn wrapping_key(layout: &Layout) -> Result<String> {
-    let secret = pki::files::read_required(&layout.pki().join("sa.key"))?;
-    Ok(hex::encode(Sha256::new().chain_update(NAME).chain_update(secret.trim()).finalize()))
 }
 
 fn cross_sign(old: &Authority, new: &Authority) -> Result<String> {

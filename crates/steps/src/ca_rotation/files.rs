@@ -7,14 +7,14 @@ use node_state::layout::{self, Layout};
 use pki::files::{CERTIFICATE_MODE, KEY_MODE, read, read_required, write};
 use pki::{Authority, Certificate};
 
-use super::{AUTHORITIES, Phase, Rotation};
+use super::{AUTHORITIES, Phase, Rotation, service_account};
 
-const JOURNAL: &str = "ca-rotation.json";
+pub(crate) const JOURNAL: &str = "ca-rotation.json";
 pub const CROSS: &str = "ca-cross.crt";
 
 /// Records the files of the rotation's phase for [`commit`]. `keys`: the new private keys, by file stem.
 pub fn stage(layout: &Layout, rotation: &Rotation, keys: &BTreeMap<String, String>) -> Result<()> {
-    let mut journal = BTreeMap::new();
+    let mut journal = service_account::files(layout, rotation.key_change, rotation.phase, keys.get(service_account::STEM))?;
     for (stem, succession) in AUTHORITIES.iter().filter_map(|(stem, _)| rotation.authorities.get_key_value(*stem)) {
         let (certificate_file, key_file) = (format!("{stem}.crt"), format!("{stem}.key"));
         let bundle = succession.verified_bundle(rotation.phase, &read_required(&layout.pki().join(&certificate_file))?)?;

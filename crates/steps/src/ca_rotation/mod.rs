@@ -4,6 +4,8 @@
 pub mod authorities;
 pub mod files;
 pub mod plan;
+pub mod restore;
+pub mod service_account;
 #[cfg(test)]
 mod tests;
 
@@ -52,6 +54,8 @@ pub struct Rotation {
     pub turn: Turn,
     /// By file stem.
     pub authorities: BTreeMap<String, Succession>,
+    #[serde(default, rename = "serviceAccountKey")]
+    pub key_change: service_account::KeyChange,
 }
 
 impl Rotation {

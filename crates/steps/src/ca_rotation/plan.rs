@@ -11,6 +11,8 @@ pub struct Participant {
     pub is_reachable: bool,
     /// The fingerprint of its CA bundle; `None` for a node that cannot follow a rotation.
     pub bundle: Option<String>,
+    /// The release that reported `bundle` also rotates the service account key.
+    pub rotates_key: bool,
 }
 
 impl Participant {
@@ -21,6 +23,7 @@ impl Participant {
             is_control_plane: node.labels().contains_key("node-role.kubernetes.io/control-plane"),
             is_reachable: conditions.any(|condition| condition.type_ == "Ready" && condition.status != "Unknown"),
             bundle: node.annotations().get(ANNOTATION).cloned(),
+            rotates_key: node.annotations().get(super::service_account::ANNOTATION) == node.annotations().get(ANNOTATION),
         }
     }
 

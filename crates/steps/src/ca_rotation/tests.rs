@@ -6,6 +6,7 @@ use node_state::Installation;
 
 use super::authorities::Successors;
 use super::plan::{Next, Participant, next};
+use super::service_account::{Generation, KeyChange};
 use super::*;
 use crate::credentials;
 
@@ -28,19 +29,26 @@ fn adjacent_phases_trust_each_other_and_old_clients_verify_the_server() {
         [("apiserver-kubelet-client.crt", "ca.crt"), ("front-proxy-client.crt", "front-proxy-ca.crt"), ("etcd/peer.crt", "etcd/ca.crt")];
     let snapshot = || pairs.map(|(leaf, ca)| (read(&node, leaf), read(&node, ca)));
     let accepts = |bundle: &str, leaf: &str| pki::verify::check_chain(leaf, bundle, false, now).is_ok();
-    let first = snapshot();
-    for generation in 0..2 {
+    let tokens = || (pki::jws::SigningKey::from_pem(&read(&node, "sa.key")).unwrap().sign(b"{}").unwrap(), read(&node, "sa.pub"));
+    let verifies = |keys: &str, token: &str| pki::jws::verify(token, &pki::jws::VerifyingKey::all_from_pem(keys).unwrap()).is_some();
+    let (first, first_token, encrypted) = (snapshot(), tokens().0, service_account::encrypt(&node.layout, "test", b"x").unwrap());
+    for (generation, key_change, retired_keys) in [(0, KeyChange::Rotate, 1), (1, KeyChange::Rotate, 2), (2, KeyChange::Revoke, 0)] {
         let successors = Successors::generate(&node.layout, now + Duration::from_secs(generation)).unwrap();
         let Successors { authorities, keys } = Successors::decrypt(&successors.encrypt(&node.layout).unwrap(), &node.layout).unwrap();
         for phase in [Phase::Trust, Phase::Reissue, Phase::Retire] {
-            let before = snapshot();
-            files::stage(&node.layout, &Rotation { phase, turn: Turn::Nobody, authorities: authorities.clone() }, &keys).unwrap();
+            let (before, (token, trusted)) = (snapshot(), tokens());
+            files::stage(&node.layout, &Rotation { phase, turn: Turn::Nobody, authorities: authorities.clone(), key_change }, &keys)
+                .unwrap();
             // As after a crash between a certificate and its key.
             std::fs::write(node.layout.pki().join("ca.crt"), authorities[CLUSTER_CA].bundle(phase)).unwrap();
             credentials::ensure(&node).unwrap();
             assert!(before.iter().zip(snapshot()).all(|(old, new)| accepts(&old.1, &new.0) && accepts(&new.1, &old.0)), "{phase:?}");
+            assert!(verifies(&trusted, &tokens().0) && verifies(&tokens().1, &token), "{phase:?}");
             pki::verify::check_chain(&read(&node, "apiserver.crt"), &first[0].1, true, now).unwrap();
         }
+        assert!(!verifies(&tokens().1, &first_token));
+        assert_eq!(pki::service_account::RetiredKey::all_in(&tokens().1).len(), retired_keys);
+        assert_eq!(service_account::decrypt(&node.layout, "test", &encrypted).unwrap(), Some((b"x".into(), Generation::Previous)));
         assert!(first.iter().zip(snapshot()).all(|(old, new)| !accepts(&new.1, &old.0)));
     }
 }
@@ -66,6 +74,7 @@ fn control_planes_go_one_at_a_time_and_before_workers() {
         let node = |name: &str| Participant {
             name: name.into(),
             is_control_plane: name != "w",
+            rotates_key: true,
             is_reachable: name != down,
             bundle: done.contains(name).then(|| "new".into()),
         };

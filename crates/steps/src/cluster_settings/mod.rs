@@ -9,10 +9,10 @@ use anyhow::{Context, Result, bail, ensure};
 use node_state::config::{Changes, arg_name};
 use node_state::layout::{self, Layout};
 use node_state::{Installation, notes};
-use sha2::{Digest, Sha256};
 use store::{Compare, KeyRange, Kv, Op, PutRequest, RangeRequest, Revision, Txn};
 
 use self::entries::{Entries, Merge};
+use crate::ca_rotation::service_account::{self, Generation};
 use crate::components;
 
 pub const KEY: &str = "/oxikube/cluster-settings";
@@ -22,19 +22,19 @@ pub struct Published {
     /// `None`: nothing was published, or with another signing key.
     entries: Option<Entries>,
     revision: Revision,
-}
-
-fn sealing_key(layout: &Layout) -> Result<String> {
-    let secret = pki::files::read_required(&layout.pki().join("sa.key"))?;
-    Ok(hex::encode(Sha256::new().chain_update(KEY).chain_update(secret.trim()).finalize()))
+    /// Encrypted before a rotation, so a joining control plane could not read them.
+    has_previous_key: bool,
 }
 
 impl Published {
     pub async fn read(kv: &dyn Kv, layout: &Layout) -> Result<Self> {
         let Some(stored) = kv.range(RangeRequest::new(KeyRange::one(KEY))).await?.kvs.pop() else { return Ok(Self::default()) };
-        let json = kubeadm::decrypt(&kubeadm::cipher(&sealing_key(layout)?)?, &stored.value);
-        let json = json.inspect_err(|_| tracing::warn!("the cluster-wide settings were published with another sa.key; ignoring them")).ok();
-        Ok(Self { entries: json.map(|json| serde_json::from_slice(&json)).transpose()?, revision: stored.mod_revision })
+        let revision = stored.mod_revision;
+        let Some((json, generation)) = service_account::decrypt(layout, KEY, &stored.value)? else {
+            tracing::warn!("the cluster-wide settings were published with another sa.key; ignoring them");
+            return Ok(Self { revision, ..Self::default() });
+        };
+        Ok(Self { entries: Some(serde_json::from_slice(&json)?), revision, has_previous_key: generation == Generation::Previous })
     }
 
     pub fn exists(&self) -> bool {
@@ -110,14 +110,14 @@ impl Published {
 pub async fn publish(kv: &dyn Kv, node: &Installation) -> Result<Merge> {
     let (published, local) = (Published::read(kv, &node.layout).await?, entries::of(node)?);
     let merge = published.merge(&local, &node.layout)?;
-    if !merge.publish.is_empty() || !published.exists() {
+    if !merge.publish.is_empty() || !published.exists() || published.has_previous_key {
         // A file may have been edited since the start, and a broken one must not spread.
         components::load_apiserver_files(node)?;
         components::scheduler(&node.config)?;
         let mut entries = published.entries.unwrap_or_default();
         entries.retain(|name, _| !merge.publish.contains(name));
         entries.extend(local.into_iter().filter(|(name, _)| merge.publish.contains(name)));
-        let sealed = kubeadm::encrypt(&kubeadm::cipher(&sealing_key(&node.layout)?)?, &serde_json::to_vec(&entries)?)?;
+        let sealed = service_account::encrypt(&node.layout, KEY, &serde_json::to_vec(&entries)?)?;
         let (compare, success) = (vec![Compare::mod_revision(KEY, published.revision)], vec![Op::Put(PutRequest::new(KEY, sealed))]);
         ensure!(kv.txn(Txn { compare, success, ..Txn::default() }).await?.succeeded, "another control plane changed them at the same time");
     }

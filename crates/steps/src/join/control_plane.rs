@@ -24,10 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub async fn join(node: &mut Installation, request: &Config, found: &Found) -> Result<()> {
     let layout = node.layout.clone();
-    let client = kubeadm::discovery::connect(&found.credentials).await?;
-    layout.claim()?;
-    layout::write_private(&layout.entering_file(), found.endpoint.as_bytes())?;
-    kubeadm::fetch(&client, &layout.pki(), request.certificate_key.as_deref().unwrap_or_default()).await?;
+    fetch_keys(&layout, request.certificate_key.as_deref().unwrap_or_default(), found).await?;
     credentials::ensure(node)?;
     let admin = admin(&layout, &found.endpoint).await?;
     crate::ca_rotation::inherit(&admin, &node.layout).await?;
@@ -46,10 +43,36 @@ pub async fn join(node: &mut Installation, request: &Config, found: &Found) -> R
         let etcd = members::among(&layout.pki(), &urls).await?;
         // An earlier member at this address has lost its data, or never started.
         etcd.dismiss(&own).await?;
+        etcd.remove_abandoned_learners().await?;
         etcd.add(node.name(), &own).await
     };
     let (_, members) = retry(&admin, add).await?;
     node.identity.joined.get_or_insert_default().members = members;
+    Ok(())
+}
+
+/// Replaces only keys that this host has from the same cluster, as a former member or from an interrupted join. They may have been rotated since.
+async fn fetch_keys(layout: &Layout, certificate_key: &str, found: &Found) -> Result<()> {
+    let (client, former) = (kubeadm::discovery::connect(&found.credentials).await?, Installation::load(layout)?);
+    let cluster = found.settings.id.as_ref().unwrap_or(&found.endpoint);
+    let former = former.filter(Installation::is_control_plane);
+    if former.is_none() && pki::files::read(&layout.entering_file())?.as_ref() != Some(cluster) {
+        kubeadm::fetch(&client, &layout.pki(), certificate_key).await?;
+        layout.claim()?;
+        return Ok(layout::write_private(&layout.entering_file(), cluster.as_bytes())?);
+    }
+    let (staging, mut keys) = (layout.restore_staging(), backup::Files::default());
+    layout::remove_folder(&staging)?;
+    crate::backups::create_private(&staging)?;
+    let fetched = kubeadm::fetch(&client, &staging, certificate_key).await.and_then(|()| Ok(keys.add(&staging)?));
+    layout::remove_folder(&staging)?;
+    fetched?;
+    if let Some(former) = former {
+        super::rejoin::set_aside(&former, found).await?;
+    }
+    for (path, file) in keys.0 {
+        pki::files::write(&layout.pki().join(path.strip_prefix(&staging)?), &file.content, file.mode)?;
+    }
     Ok(())
 }
 

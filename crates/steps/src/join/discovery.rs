@@ -28,6 +28,8 @@ pub struct Found {
     /// The bootstrap kubeconfig.
     pub credentials: Kubeconfig,
     pub settings: Settings,
+    /// `None` from a release without epochs.
+    pub epoch: Option<node_state::epoch::Epoch>,
 }
 
 /// The contents of the ConfigMap `kubeadm-config`.
@@ -118,6 +120,10 @@ async fn by_token(request: &Config, url: &str) -> Result<Believed, Vec<anyhow::E
 async fn inspect(Believed { endpoint, ca_pem, credentials }: Believed, new_name: Option<&str>) -> Result<Found> {
     let client = kubeadm::discovery::connect(&credentials).await?;
     let settings = settings(&client).await.with_context(|| format!("reading the cluster's settings from {endpoint}"))?;
+    let mut epoch = None;
+    if let Some(id) = &settings.id {
+        epoch = crate::epoch::peers::ask(&client, Some(id)).await.context("reading the cluster's epoch")?.map(|statement| statement.epoch);
+    }
     if let Some(name) = new_name
         && let Some(node) = Api::<Node>::all(client).get_opt(name).await.context("checking whether the node name is free")?
         && probe::ready_since(&node).is_ok()
@@ -126,7 +132,7 @@ async fn inspect(Believed { endpoint, ca_pem, credentials }: Believed, new_name:
             "the cluster has a node {name} already, and it is Ready. Choose another --node-name, or, if that node is gone: kubectl delete node {name}"
         );
     }
-    Ok(Found { endpoint, ca_pem, credentials, settings })
+    Ok(Found { endpoint, ca_pem, credentials, settings, epoch })
 }
 
 #[cfg(test)]

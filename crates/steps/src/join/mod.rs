@@ -1,7 +1,9 @@
 //! Joining an existing cluster, as a worker or as a control plane.
 
+pub mod certificates;
 pub mod control_plane;
 pub mod discovery;
+pub mod rejoin;
 pub mod worker;
 
 use anyhow::{Result, anyhow, ensure};
@@ -15,7 +17,9 @@ use self::discovery::Found;
 /// Discovers and verifies the cluster at `url`, and gives `node` its identity and settings. Writes nothing.
 pub async fn prepare(node: &mut Installation, url: &str) -> Result<Found, Vec<anyhow::Error>> {
     let (mut problems, kubeconfig) = (Vec::new(), node.layout.kubelet_conf());
-    if kubeconfig.exists() && !node.layout.entering_file().exists() {
+    let was_node = node.layout.identity_file().exists();
+    let was_member = was_node && node.is_control_plane();
+    if kubeconfig.exists() && !was_node && !node.layout.entering_file().exists() {
         let path = kubeconfig.display();
         problems
             .push(anyhow!("{path} exists, so this host is a node of another cluster. Run `kubeadm reset`, or choose another --config-dir"));
@@ -25,8 +29,11 @@ pub async fn prepare(node: &mut Installation, url: &str) -> Result<Found, Vec<an
             "--control-plane and --certificate-key must be set together; `oxikube token --control-plane` prints the whole command"
         ));
     }
-    match discovery::discover(&node.config, url, Some(node.name())).await {
+    match discovery::discover(&node.config, url, (!was_member).then_some(node.name())).await {
         Ok(found) => {
+            if was_member {
+                problems.extend(rejoin::check_name(node, &found).await.err());
+            }
             problems.extend(inherit(node, &found, url).err());
             if problems.is_empty() { Ok(found) } else { Err(problems) }
         }

@@ -107,6 +107,8 @@ pub struct Keyring {
     record_key: Bytes,
     file: PathBuf,
     wrapper: Cipher,
+    /// From the other generations of a rotated signing key.
+    unwrappers: Vec<Cipher>,
     current: Arc<Current>,
     state: Mutex<State>,
 }
@@ -136,6 +138,8 @@ fn wrapper(signing_key: &pki::PrivateKey) -> Option<Cipher> {
 
 impl Keyring {
     pub fn open(kv: Arc<dyn Kv>, record_key: Bytes, file: &Path, signing_key: &Path, current: Arc<Current>) -> Result<Self, KeyringError> {
+        let others = pki::service_account::DecryptionKeys::beside(signing_key)?;
+        let unwrappers = others.iter().filter_map(|pem| wrapper(&pki::PrivateKey::from_pem(pem).ok()?)).collect();
         let signing_key = pki::PrivateKey::from_pem(&pki::files::read_required(signing_key)?)?;
         let state = State { secrets: keys_in_file(file).into_iter().map(|key| (key.name, key.secret)).collect(), ..State::default() };
         Ok(Self {
@@ -143,6 +147,7 @@ impl Keyring {
             record_key,
             file: file.into(),
             wrapper: wrapper(&signing_key).ok_or(KeyringError::Damaged)?,
+            unwrappers,
             current,
             state: Mutex::new(state),
         })
@@ -151,8 +156,14 @@ impl Keyring {
     /// A key file without a record means that an older snapshot was restored. Encryption stays on.
     pub async fn load(&self) -> Result<(), KeyringError> {
         let keys = keys_in_file(&self.file);
-        if self.refresh().await?.revision == 0 && !keys.is_empty() {
+        let record = self.refresh().await?;
+        let opens = |cipher: &Cipher| record.keys.iter().any(|key| cipher.open(key.name.as_bytes(), &key.secret.0).is_some());
+        if record.revision == 0 && !keys.is_empty() {
             self.replace(0, Stage::Reencrypting, &keys).await?;
+        } else if !opens(&self.wrapper) && self.unwrappers.iter().any(opens) {
+            // The signing key was rotated, and control planes that join later get only the new one.
+            let keys = self.state.lock().keys()?;
+            self.replace(record.revision, record.stage, &keys).await?;
         }
         Ok(())
     }
@@ -174,7 +185,10 @@ impl Keyring {
     }
 
     fn install(&self, state: &mut State, record: Record) -> Result<(), KeyringError> {
-        let unwrap = |key: &Key| Some((key.name.clone(), ByteString(self.wrapper.open(key.name.as_bytes(), &key.secret.0)?)));
+        let open = |key: &Key| {
+            std::iter::once(&self.wrapper).chain(&self.unwrappers).find_map(|cipher| cipher.open(key.name.as_bytes(), &key.secret.0))
+        };
+        let unwrap = |key: &Key| Some((key.name.clone(), ByteString(open(key)?)));
         state.secrets.extend(record.keys.iter().filter_map(unwrap));
         let active = record.names().next().ok_or(KeyringError::Damaged)?;
         let names = std::iter::once(active).chain(state.secrets.keys().filter(|name| *name != active));
