@@ -74,7 +74,14 @@ impl Secrets {
         let fragments = value.split(|byte| !byte.is_ascii_graphic() || b"\"'\\<>&".contains(byte));
         let is_word = !text.trim().contains('\n') || self.has_binary;
         self.forms.extend(fragments.filter(|part| is_word && part.len() >= MIN_FRAGMENT).map(Vec::from));
-        self.forms.extend(text.lines().map(|line| line.trim().into()));
+        for line in text.lines().map(str::trim) {
+            // A quoted value in a quoted error is escaped twice.
+            let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\t', r"\t");
+            self.forms.push(line.into());
+            if line.contains(['\\', '"', '\t']) {
+                self.forms.extend([escape(line), escape(&escape(line))].map(Vec::from));
+            }
+        }
         // The base64 form depends on the value's offset in what was encoded.
         let shifted = [1, 2].into_iter().filter_map(|offset| value.get(offset..)).filter(|rest| rest.len() >= MIN_FRAGMENT);
         self.forms.extend(shifted.chain([value]).map(|bytes| BASE64_STANDARD.encode(bytes).into()));
@@ -162,7 +169,7 @@ mod tests {
             (&b"hush\0end"[..], r#"got "V=hush\x00end" here"#, "got <hidden> here"),
             (b"\xff\x01a\xfe", r"got \xff\x01a\xfe", "got <hidden>"),
             (b"\xffa\xfe", "got \u{fffd}a\u{fffd}", "got <hidden>"),
-            (b"hush\"more", r#"got hush\"more"#, r#"got <hidden>\"<hidden>"#),
+            (b"one\nhush\"more", r#"got one\nhush\"more"#, r"got <hidden>\n<hidden>"),
             (b"hush-0123456789", "got hush-012...", "got <hidden>..."),
             (b"host: db\npassword: hush\n", "got hush", "got <hidden>"),
             (b"amqp://app:hush@mq", "got hush", "got <hidden>"),
