@@ -141,7 +141,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn check_name_is_free(&self) -> Result<(), Error> {
+    pub fn check_name_is_free(&self) -> Result<(), Error> {
         match self.exists() {
             true if self.is_alive() => Err(Error::Exists { name: self.name.clone() }),
             true => Err(self.not_running()),
@@ -188,6 +188,11 @@ impl Cluster {
     /// The files of a simulated control plane. A real cluster has only its kubeconfig there.
     pub(crate) fn layout(&self) -> Layout {
         Layout { data: self.directory.join("data"), run: self.directory.join("run"), config: self.directory.join("config") }
+    }
+
+    /// The root directory of a real node, whose name is without the cluster's prefix.
+    pub(crate) fn node_root(&self, node: &str) -> PathBuf {
+        self.directory.join("nodes").join(format!("{}-{node}", self.name))
     }
 
     pub(crate) fn log(&self) -> PathBuf {

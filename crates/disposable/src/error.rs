@@ -9,8 +9,22 @@ use crate::name::Name;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("expected [ADDRESS:]HOST:NODE with TCP ports from 1 to 65535, such as 8080:30080")]
+    #[error("expected [ADDRESS:]HOST:NODE[/udp][@NODE] with ports from 1 to 65535, such as 8080:30080")]
     InvalidPort,
+    #[error("expected HOST_PATH:NODE_PATH[:ro][@NODE], such as ./site:/site:ro@worker")]
+    InvalidMount,
+    #[error("{0}: {1}")]
+    MountSource(PathBuf, std::io::Error),
+    #[error("{0:?} must be an absolute path without '..'")]
+    MountPath(PathBuf),
+    #[error("the mount would hide the node's own {0}. Mount single files or a subdirectory")]
+    ReservedMount(&'static str),
+    #[error("invalid label {0:?}: {1}")]
+    InvalidLabel(String, String),
+    #[error("image: {image:?} not present locally ({causes})")]
+    NoImage { image: String, causes: String },
+    #[error("node {node} is stopped. Run: {}oxikube cluster start-node {cluster} {node}", sudo())]
+    NodeStopped { cluster: Name, node: String },
     #[error("--nodes must be from {min} to {max}{}", if *min > 0 { ": it includes the control planes" } else { "" })]
     NodeCount { min: u32, max: u32 },
     #[error("real nodes need root. Run this command with sudo, or add --simulated for a cluster without containers")]
@@ -40,7 +54,7 @@ pub enum Error {
     ContextExists { context: String, path: PathBuf },
     #[error("another program is editing the kubeconfig. If none is, remove {0}")]
     KubeconfigLocked(PathBuf),
-    #[error("--port: {address} is in use by {holder}. Choose another host port, or see who publishes it: oxikube cluster list")]
+    #[error("{address} is in use by {holder}. Choose another host port, or see who publishes it: oxikube cluster list")]
     PortInUse { address: SocketAddr, holder: String },
     #[error("the cluster has no node {name:?}. Its nodes are: {known}")]
     UnknownNode { name: String, known: String },

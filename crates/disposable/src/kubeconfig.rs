@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -15,31 +14,10 @@ use crate::cluster::{Cluster, create_directory};
 use crate::error::Error;
 use crate::node_files::is_node_file;
 use crate::progress::report;
+use crate::user::{SUDO_USER, create_directories, give_to_user};
 
 const LOCK_ATTEMPTS: usize = 1000;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
-
-/// The user behind sudo, who will run kubectl without it.
-struct SudoUser {
-    uid: u32,
-    gid: u32,
-    home: PathBuf,
-}
-
-impl SudoUser {
-    fn find() -> Option<Self> {
-        let uid = steps::hints::sudo_user().filter(|_| rustix::process::geteuid().is_root())?;
-        let entry = String::from_utf8(Command::new("getent").args(["passwd", &uid.to_string()]).output().ok()?.stdout).ok()?;
-        let [_, _, _, gid, _, home, ..] = entry.split(':').collect::<Vec<_>>()[..] else { return None };
-        Some(Self { uid, gid: gid.parse().ok()?, home: home.into() })
-    }
-}
-
-/// Under sudo, gives a newly created file to the user.
-pub fn give_to_user(path: &Path) -> Result<()> {
-    let Some(user) = SudoUser::find() else { return Ok(()) };
-    lchown(path, Some(user.uid), Some(user.gid)).with_context(|| format!("cannot change the owner of {}", path.display()))
-}
 
 /// The kubeconfig that gets a cluster's context. It is never a node's own.
 #[derive(Debug, PartialEq)]
@@ -58,7 +36,8 @@ impl Destination {
         }
         let variable = std::env::var_os("KUBECONFIG").unwrap_or_default();
         let listed: Vec<PathBuf> = std::env::split_paths(&variable).filter_map(|path| std::path::absolute(path).ok()).collect();
-        let home = SudoUser::find().map(|user| user.home).or_else(std::env::home_dir).and_then(|home| std::path::absolute(home).ok());
+        let home =
+            SUDO_USER.as_ref().map(|user| user.home.clone()).or_else(std::env::home_dir).and_then(|home| std::path::absolute(home).ok());
         Self::choose(&listed, home.as_deref()).context("this user has no home directory for a kubeconfig. Pass --kubeconfig")
     }
 
@@ -107,9 +86,11 @@ pub fn has_context(path: &Path, context: &str) -> Result<bool> {
 }
 
 pub fn add(path: &Path, cluster: &Cluster) -> Result<()> {
-    let missing: Vec<&Path> = path.ancestors().skip(1).take_while(|directory| !directory.exists()).collect();
-    missing.iter().rev().try_for_each(|directory| create_directory(directory, 0o700).and_then(|()| give_to_user(directory)))?;
-    let own = read(&cluster.kubeconfig())?;
+    merge(path, read(&cluster.kubeconfig())?)
+}
+
+pub fn merge(path: &Path, own: Kubeconfig) -> Result<()> {
+    path.parent().iter().try_for_each(|directory| create_directories(directory, 0o700))?;
     edit(path, |config| config.merge(own))
 }
 

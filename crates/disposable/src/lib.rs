@@ -7,21 +7,28 @@
 
 mod cluster;
 mod create;
+mod defaults;
+mod engine;
 mod error;
+pub mod kind;
 mod kubeconfig;
 mod name;
+mod node_access;
 mod node_files;
 mod operations;
 mod progress;
 mod protocol;
 mod readiness;
 mod real;
+mod real_spec;
+mod registry;
 mod run;
 mod settings;
 mod simulated;
 mod spec;
 mod supervisor;
 mod teardown;
+mod user;
 
 pub use cluster::Cluster;
 pub use create::{create, start};
@@ -32,6 +39,7 @@ pub use operations::{State, Summary};
 pub use progress::report;
 pub use protocol::{NodeState, NodeStatus, Request};
 pub use real::init::run as node_init;
+pub use real_spec::{Label, Mount, OnNodes, PortMapping, RealSpec};
 pub use run::run;
-pub use spec::{Backup, Kind, PortMapping, Spec};
+pub use spec::{Backup, Kind, Spec};
 pub use supervisor::supervise;

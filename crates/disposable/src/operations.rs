@@ -4,16 +4,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use namespaces::{Handle, Isolation};
+use namespaces::Handle;
+use node_state::config::Config;
+use pki::Kubeconfig;
 use serde::Serialize;
 use tokio::net::UnixStream;
 
 use crate::cluster::{Cluster, Marker};
 use crate::error::Error;
+use crate::kubeconfig::Destination;
 use crate::name::Name;
 use crate::protocol::{CONTROL_SOCKET, Channel, NodeState, Request, Response, Status};
-use crate::spec::{Kind, PortMapping};
-use crate::{kubeconfig, real, simulated};
+use crate::real_spec::PortMapping;
+use crate::spec::Kind;
+use crate::{kubeconfig, real, simulated, user};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,7 +69,7 @@ impl Cluster {
             created,
             directory: self.directory.clone(),
             kubeconfig: self.kubeconfig(),
-            ports: if let Some(Kind::Real { ports, .. }) = kind { ports } else { Vec::new() },
+            ports: if let Some(Kind::Real(real)) = kind { real.ports } else { Vec::new() },
             status,
         }
     }
@@ -74,6 +78,20 @@ impl Cluster {
     pub async fn command(&self, arguments: &[&str]) -> Result<std::process::Command> {
         let (index, node) = self.control_plane().await?;
         Ok(real::command(node, &real::data_directory(self.record()?.id, index), arguments))
+    }
+
+    /// `internal`: for the cluster's own nodes and pods, instead of the host.
+    pub fn credentials(&self, internal: bool) -> Result<Kubeconfig> {
+        let mut config = Kubeconfig::read(&self.kubeconfig())?.ok_or_else(|| Error::Starting(self.name.clone()))?;
+        if internal {
+            let port = Config::from_values(&real::stored_settings(self)?)?.apiserver_bind_port;
+            config.clusters.iter_mut().for_each(|entry| entry.cluster.server = format!("https://{}-control-plane:{port}", self.name));
+        }
+        Ok(config)
+    }
+
+    pub fn export_context(&self, destination: &Destination, internal: bool) -> Result<()> {
+        kubeconfig::merge(&destination.path, self.credentials(internal)?)
     }
 
     /// Writes a backup for `--from`.
@@ -87,14 +105,14 @@ impl Cluster {
             self.request(&Request::Status).await?;
             simulated::save(self, file).await?;
         }
-        kubeconfig::give_to_user(file)
+        user::give_to_user(file)
     }
 
     async fn control_plane(&self) -> Result<(usize, Handle)> {
         let nodes = self.request(&Request::Status).await?.nodes;
         ensure!(!nodes.is_empty(), Error::NeedsRealNodes(self.name.clone()));
         let mut reachable = nodes.iter().enumerate().filter(|(_, node)| node.control_plane && node.state == NodeState::Running);
-        let found = reachable.find_map(|(index, node)| Some((index, Handle { pid: node.pid?, isolation: Isolation::Full })));
+        let found = reachable.find_map(|(index, node)| Some((index, node.handle()?)));
         found.ok_or_else(|| Error::NoControlPlane(self.name.clone()).into())
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use namespaces::{Handle, Isolation};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -57,6 +58,12 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The node's init process, for `nsenter`.
     pub pid: Option<u32>,
+}
+
+impl NodeStatus {
+    pub(crate) fn handle(&self) -> Option<Handle> {
+        Some(Handle { pid: self.pid?, isolation: Isolation::Full })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -88,11 +88,7 @@ async fn start(cluster: &Cluster, tasks: &Tasks, progress: &Progress) -> Result<
     base::logging::init(Config::from_values(&values)?.verbosity.into());
     record.spec.api_address = Some(api_address(cluster, record.spec.api_address(), progress));
     Ok(match &record.spec.kind {
-        Kind::Real { control_planes, ports, registries } => {
-            let (id, nodes, registries, api_address) = (record.id, record.spec.nodes, registries.as_deref(), record.spec.api_address());
-            let plan = real::Plan { id, nodes, control_planes: *control_planes, ports, registries, api_address, values };
-            Running::Real(real::start(cluster, &plan, tasks, progress).await?)
-        }
+        Kind::Real(spec) => Running::Real(real::start(cluster, &record, spec, values, tasks, progress).await?),
         Kind::Simulated | Kind::Copy(_) => Running::Simulated(simulated::start(cluster, &record.spec, values, tasks, progress).await?),
     })
 }

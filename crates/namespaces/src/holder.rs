@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use host::{Change, LinuxNet, Net, Route};
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::{Error, INTERFACE, Result};
 
@@ -36,7 +36,7 @@ impl Isolation {
         match self {
             Self::Network => &[],
             Self::NetworkAndMounts => &["--propagation", "slave"],
-            Self::Full => &["--propagation", "private", "--fork", "--kill-child"],
+            Self::Full => &["--propagation", "slave", "--fork", "--kill-child"],
         }
     }
 }
@@ -111,13 +111,21 @@ impl Handle {
 
     /// Brings up `lo` and `eth0`, with an address and a default route.
     pub fn configure(self, address: Ipv4Net, gateway: Ipv4Addr) -> Result<()> {
-        let via = Some(IpAddr::V4(gateway));
-        self.apply(&[
-            Change::SetUp { name: "lo".into() },
-            Change::AddAddress { link: INTERFACE.into(), net: address.into() },
-            Change::SetUp { name: INTERFACE.into() },
-            Change::PutRoute(Route { dst: IpNet::default(), via, link: INTERFACE.into(), protocol: ROUTE_PROTOCOL, onlink: false }),
-        ])
+        self.apply(&[Change::SetUp { name: "lo".into() }, Change::SetUp { name: INTERFACE.into() }])?;
+        self.add_address(address.into(), gateway.into())
+    }
+
+    /// Gives `eth0` an address, and the default route of its IP family.
+    pub fn add_address(self, address: IpNet, gateway: IpAddr) -> Result<()> {
+        let dst = if gateway.is_ipv4() { IpNet::default() } else { Ipv6Net::default().into() };
+        let route = Route { dst, via: Some(gateway), link: INTERFACE.into(), protocol: ROUTE_PROTOCOL, onlink: false };
+        self.apply(&[Change::AddAddress { link: INTERFACE.into(), net: address }, Change::PutRoute(route)])
+    }
+
+    /// Brings up a point-to-point link as the default route of IPv4.
+    pub fn route_default_to(self, link: &str) -> Result<()> {
+        let route = Route { dst: IpNet::default(), via: None, link: link.into(), protocol: ROUTE_PROTOCOL, onlink: false };
+        self.apply(&[Change::SetUp { name: link.into() }, Change::PutRoute(route)])
     }
 
     pub fn network(self) -> Result<LinuxNet> {

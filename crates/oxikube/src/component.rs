@@ -75,6 +75,11 @@ const NAMES: &[&str] = &["etcd", "kube-apiserver", "kube-controller-manager", "k
 /// `kube-apiserver --flag` becomes `oxikube kube-apiserver --flag`.
 pub fn spread_name(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let name = arguments.first().and_then(|first| Path::new(first).file_name()?.to_str().map(str::to_owned));
+    // A copy under kind's name also runs itself as `cluster node-init`.
+    let is_kind = |name: &str| (name == "kind" || name.starts_with("kind-")) && arguments.get(1).is_none_or(|first| first != "cluster");
+    if name.as_deref().is_some_and(is_kind) {
+        arguments.splice(..1, ["oxikube".into(), "kind".into()]);
+    }
     if let Some(name) = name.filter(|name| NAMES.contains(&name.as_str())) {
         arguments.insert(1, name.into());
     }

@@ -38,6 +38,8 @@ enum Command {
     /// Manage disposable clusters for development and CI
     #[command(subcommand)]
     Cluster(Box<commands::cluster::Command>),
+    /// Run a command of kind on disposable clusters; a link named kind does the same
+    Kind(Box<commands::kind::Options>),
     /// Print a join command for another host
     Token(commands::token::Options),
     /// Manage the cluster's certificates
@@ -154,6 +156,7 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::Join(options) => commands::up::run(*options).await,
         Command::Leave(options) => commands::leave::run(options).await,
         Command::Cluster(command) => commands::cluster::run(*command, umask).await,
+        Command::Kind(options) => commands::kind::run(*options).await,
         Command::Certificate(command) => commands::certificate::run(command).await,
         Command::Token(options) => commands::token::run(options).await,
         Command::Rollback(directories) => operations::rollback::rollback(&directories.layout()).await,

@@ -1,50 +1,75 @@
 //! Process 1 of a node. It builds a root file system in which the host's programs are read-only and everything else belongs to the node, so that
 //! hostPath volumes, logs and CNI plugins disappear with the cluster.
 
-use std::fs::{self, File};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use node_state::layout;
 use rustix::mount::{self, MountFlags, MountPropagationFlags, UnmountFlags};
-use rustix::process::WaitOptions;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process};
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::mounts::{Detached, bind, bind_read_only};
 use super::plan::{GATEWAY, PROGRAMS, inside};
 use crate::cluster::create_directory;
+use crate::real_spec::Mount;
 
 /// This binary, in a node.
 pub const BINARY: &str = "/opt/oxikube/oxikube";
+pub const TOOLS: &str = "/opt/oxikube";
+/// Between SIGTERM and SIGKILL, as in `docker stop`.
+pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Not all of /etc, which may configure a node of the host itself.
 const SHARED: &str = "/usr /bin /sbin /lib /lib64 /nix /etc/alternatives /etc/apparmor /etc/apparmor.d /etc/ca-certificates /etc/ssl/certs \
     /etc/ssl/cert.pem /etc/ssl/ca-bundle.pem /etc/pki/ca-trust /etc/pki/tls/certs /etc/ld.so.cache /etc/os-release /etc/passwd /etc/group \
     /etc/protocols /etc/services /etc/netconfig /etc/localtime";
 
+#[derive(Default, Serialize, Deserialize)]
+pub struct Boot {
+    pub mounts: Vec<Mount>,
+    pub dns_search: Option<Vec<String>>,
+}
+
+/// `boot` is a [`Boot`] in JSON; a supervisor of 0.3.0 passes none.
 /// The last component of `root` is the node's name. Returns when standard input closes.
-pub async fn run(root: &Path) -> Result<()> {
+pub async fn run(root: &Path, boot: Option<&str>) -> Result<()> {
     ensure!(std::process::id() == 1, "this command is internal; use `oxikube cluster create`");
     // The host's /proc is still mounted, so this is the host's number for this process.
     let pid = fs::read_link("/proc/self")?;
     let root = root.canonicalize()?;
     let name = root.file_name().context("the node has no name")?.to_string_lossy();
     rustix::system::sethostname(name.as_bytes())?;
-    create_files(&root, &name).context("creating the node's files")?;
+    let boot: Boot = boot.map(serde_json::from_str).transpose()?.unwrap_or_default();
+    let mounts = boot.mounts.iter().map(Detached::open).collect::<Result<Vec<_>>>()?;
+    mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    create_files(&root, &name, &boot).context("creating the node's files")?;
     mount_all(&root).context("mounting the node's file systems")?;
     switch_root(&root).context("changing the root directory")?;
-    let (mut exits, mut input) = (signal(SignalKind::child())?, tokio::io::stdin());
+    mounts.into_iter().try_for_each(Detached::attach)?;
+    // For volumes with mount propagation. No mount is a peer of the host's, so nothing propagates there.
+    mount::mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)?;
+    let (mut exits, mut shutdown, mut input) = (signal(SignalKind::child())?, signal(SignalKind::terminate())?, tokio::io::stdin());
     steps::say!("{}", pid.display());
     loop {
         tokio::select! {
             _ = exits.recv() => while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {},
             _ = input.read_u8() => return Ok(()),
+            _ = shutdown.recv() => {
+                _ = tokio::time::timeout(GRACE_PERIOD, stop_containers()).await;
+                // Returning would wait for the blocked read of standard input.
+                std::process::exit(0)
+            }
         }
     }
 }
 
 /// Only at the first start: afterwards the files belong to the node.
-fn create_files(root: &Path, name: &str) -> Result<()> {
+fn create_files(root: &Path, name: &str, boot: &Boot) -> Result<()> {
     if root.join("etc/machine-id").exists() {
         return Ok(());
     }
@@ -54,8 +79,15 @@ fn create_files(root: &Path, name: &str) -> Result<()> {
     }
     symlink("../run", root.join("var/run"))?;
     symlink("../proc/self/mounts", root.join("etc/mtab"))?;
+    create_directory(&inside(root, TOOLS), 0o755)?;
+    symlink("oxikube", inside(root, TOOLS).join("kubectl"))?;
     let of_host = |path| fs::read_to_string(path).unwrap_or_default();
     let search = of_host("/etc/resolv.conf").lines().rfind(|line| line.starts_with("search")).unwrap_or_default().to_owned();
+    let search = match boot.dns_search.as_deref() {
+        None => search,
+        Some([]) => String::new(),
+        Some(domains) => format!("search {}", domains.join(" ")),
+    };
     let files = [
         ("etc/hostname", name.to_owned()),
         ("etc/hosts", format!("127.0.0.1 localhost\n127.0.1.1 {name}\n{}", of_host("/etc/hosts"))),
@@ -98,30 +130,30 @@ fn shared_paths() -> Vec<PathBuf> {
     paths
 }
 
-fn bind(source: &Path, target: &Path) -> Result<()> {
-    if source.is_dir() {
-        create_directory(target, 0o755)?;
-    } else if let Some(parent) = target.parent().filter(|_| !target.exists()) {
-        create_directory(parent, 0o755)?;
-        File::options().write(true).create_new(true).mode(0o644).open(target)?;
-    }
-    mount::mount_bind_recursive(source, target).with_context(|| source.display().to_string())
-}
-
-fn bind_read_only(source: &Path, target: &Path) -> Result<()> {
-    bind(source, target)?;
-    // A remount does not reach submounts, such as a separate /usr/local.
-    for point in host::mounts::below(target)? {
-        mount::mount_remount(&point, MountFlags::BIND | MountFlags::RDONLY, "").with_context(|| point.display().to_string())?;
-    }
-    Ok(())
-}
-
 fn switch_root(root: &Path) -> std::io::Result<()> {
     std::env::set_current_dir(root)?;
     rustix::process::pivot_root(".", ".")?;
     mount::unmount(".", UnmountFlags::DETACH)?;
-    std::env::set_current_dir("/")?;
-    // For volumes with mount propagation. The mounts were private, so nothing propagates to the host.
-    Ok(mount::mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)?)
+    std::env::set_current_dir("/")
+}
+
+async fn stop_containers() {
+    // Otherwise they would restart the containers, or record an interrupted Job as finished.
+    let daemons = ["oxikube", "containerd"].map(|name| kubeadm::daemon::running(&Path::new(layout::RUN).join(format!("{name}.pid")), name));
+    daemons.into_iter().flatten().for_each(|pid| _ = kill_process(pid, Signal::KILL));
+    containers().for_each(|pid| _ = kill_process(pid, Signal::TERM));
+    while containers().next().is_some() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The main process of each container: a child of a shim. Not the sandboxes, whose exit kills a pod that shares its PID namespace.
+fn containers() -> impl Iterator<Item = Pid> {
+    let arguments = |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).ok();
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(move |entry| {
+        let (pid, status) = (entry.file_name().into_string().ok()?, fs::read_to_string(entry.path().join("status")).ok()?);
+        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();
+        let is_container = arguments(parent)?.contains("containerd-shim") && !arguments(&pid)?.ends_with("pause\0");
+        Pid::from_raw(pid.parse().ok()?).filter(|_| is_container)
+    })
 }

@@ -1,26 +1,32 @@
 //! The power and the cabling of a cluster's nodes.
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow, ensure};
+use base::Tasks;
 use host::Mac;
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use namespaces::{Handle, Isolation, Namespaces, Switch};
 use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
+use tokio_util::sync::DropGuard;
 
+use super::init;
+use super::network::loopback::Loopback;
 use super::node::Node;
-use super::plan::GATEWAY;
+use super::plan::{GATEWAY, GATEWAY_V6, MAIN_BRIDGE};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::protocol::{NodeState, NodeStatus, Request, Status};
-
-/// The bridge with the gateway.
-const MAIN_BRIDGE: &str = "lan";
 
 pub struct Nodes {
     pub all: Vec<Node>,
     pub server: String,
     cluster: Cluster,
     switch: Switch,
+    loopback: Loopback,
+    tasks: Tasks,
     machines: Mutex<Vec<Machine>>,
     statuses: watch::Sender<Vec<NodeStatus>>,
 }
@@ -31,6 +37,8 @@ struct Machine {
     namespaces: Option<Namespaces>,
     /// The bridge of its side of a partition.
     partition: Option<String>,
+    /// Their sockets would keep the network namespace of a stopped node alive.
+    listeners: Option<DropGuard>,
 }
 
 impl Machine {
@@ -56,11 +64,21 @@ fn explain(cluster: &Cluster, error: &namespaces::Error) -> anyhow::Error {
 
 impl Nodes {
     /// All nodes are stopped at first.
-    pub fn new(cluster: &Cluster, all: Vec<Node>) -> Result<Self> {
+    pub fn new(cluster: &Cluster, all: Vec<Node>, loopback: Loopback, tasks: &Tasks) -> Result<Self> {
         let switch = Switch::new().map_err(|error| explain(cluster, &error))?;
-        switch.add_bridge(MAIN_BRIDGE, &[GATEWAY.into()])?;
+        let has_ipv6 = all.iter().flat_map(|node| &node.node_ips).any(|ip| ip.is_ipv6());
+        switch.add_bridge(MAIN_BRIDGE, &[GATEWAY.into(), GATEWAY_V6.into()][..=usize::from(has_ipv6)])?;
         let machines = Mutex::new(all.iter().map(|_| Machine::default()).collect());
-        Ok(Self { all, server: String::new(), cluster: cluster.clone(), switch, machines, statuses: watch::Sender::default() })
+        Ok(Self {
+            all,
+            server: String::new(),
+            cluster: cluster.clone(),
+            switch,
+            loopback,
+            tasks: tasks.clone(),
+            machines,
+            statuses: watch::Sender::default(),
+        })
     }
 
     pub fn switch(&self) -> Handle {
@@ -81,7 +99,7 @@ impl Nodes {
                 futures::future::join_all(starts).await.into_iter().try_for_each(|started| started.map(drop))?;
             }
             Request::Partition(names) => self.partition(&self.select(&names)?)?,
-            Request::Shutdown => self.all.iter().try_for_each(|node| self.stop(node))?,
+            Request::Shutdown => self.shut_down().await?,
             Request::Heal => self.all.iter().try_for_each(|node| self.rewire(node, None))?,
         }
         Ok(Status { server: self.server.clone(), node_count: self.all.len(), nodes: self.statuses.borrow().clone() })
@@ -121,12 +139,40 @@ impl Nodes {
         if let Some(running) = &machine.namespaces {
             return Ok(running.handle());
         }
-        let init = [steps::binary::installed_binary()?, "cluster".into(), "node-init".into(), node.root.clone()];
+        let init = [
+            steps::binary::installed_binary()?,
+            "cluster".into(),
+            "node-init".into(),
+            node.root.clone(),
+            serde_json::to_string(&node.boot)?.into(),
+        ];
         let namespaces = Namespaces::with_holder(Isolation::Full, init).map_err(|error| explain(&self.cluster, &error))?;
         // A fixed MAC address keeps the other nodes' ARP entries valid across a restart.
         self.switch.plug(&node.port(), machine.bridge(), namespaces.handle(), Some(Mac::of_ip(node.address.into())))?;
         namespaces.handle().configure(Ipv4Net::new(node.address, GATEWAY.prefix_len())?, GATEWAY.addr())?;
+        if let Some(address) = node.node_ips.iter().find(|ip| ip.is_ipv6()) {
+            namespaces.handle().add_address(IpNet::new(*address, GATEWAY_V6.prefix_len())?, GATEWAY_V6.addr().into())?;
+        }
+        let listeners = self.tasks.child();
+        self.loopback.serve(namespaces.handle(), &listeners);
+        machine.listeners = Some(listeners.token().drop_guard());
         Ok(machine.namespaces.insert(namespaces).handle())
+    }
+
+    /// Each node's init process gives the containers time to exit.
+    async fn shut_down(&self) -> Result<()> {
+        let running = || {
+            self.update(|machines| Ok(machines.iter().flat_map(|machine| &machine.namespaces).map(Namespaces::handle).collect::<Vec<_>>()))
+        };
+        for pid in running()?.iter().filter_map(|handle| Pid::from_raw(handle.pid.cast_signed())) {
+            // It may have exited meanwhile.
+            _ = kill_process(pid, Signal::TERM);
+        }
+        let started = base::clock::monotonic();
+        while !running()?.is_empty() && started.elapsed() < 2 * init::GRACE_PERIOD {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
     }
 
     /// As in a power failure, peers get no TCP reset: the link goes first.
@@ -134,6 +180,7 @@ impl Nodes {
         self.update(|machines| {
             self.switch.remove(&node.port())?;
             machines[node.index].namespaces = None;
+            machines[node.index].listeners = None;
             Ok(namespaces::remove_cgroups(&node.cgroup())?)
         })
     }

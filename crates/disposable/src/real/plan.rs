@@ -1,16 +1,20 @@
-//! What a cluster of real nodes is built from: its parameters, its subnet and the host's programs.
+//! What a cluster of real nodes is built from: its parameters, its subnets and the host's programs.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use ipnet::Ipv4Net;
-use node_state::config::Values;
+use ipnet::{Ipv4Net, Ipv6Net};
+use node_state::config::{Config, Values};
 
 use crate::error::Error;
-use crate::spec::PortMapping;
+use crate::real_spec::RealSpec;
 
 /// The switch's address. Clusters never see one another, so all use this subnet, which is reserved for testing (RFC 2544).
 pub const GATEWAY: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 19, 255, 254), 24);
+/// In a cluster with IPv6 CIDRs.
+pub const GATEWAY_V6: Ipv6Net = Ipv6Net::new_assert(Ipv6Addr::new(0xfd6f, 0x7869, 0x6b75, 0, 0, 0, 0, 0xfe), 64);
+/// The bridge with the gateway.
+pub const MAIN_BRIDGE: &str = "lan";
 /// With their Debian packages.
 pub const PROGRAMS: [(&str, &str); 6] = [
     ("containerd", "containerd"),
@@ -24,11 +28,12 @@ pub const PROGRAMS: [(&str, &str); 6] = [
 pub struct Plan<'a> {
     pub id: u64,
     pub nodes: u32,
-    pub control_planes: u32,
-    pub ports: &'a [PortMapping],
-    pub registries: Option<&'a Path>,
+    pub spec: &'a RealSpec,
     pub api_address: SocketAddr,
+    /// From `--config`.
     pub values: Values,
+    /// Of the first control plane.
+    pub config: Config,
 }
 
 pub fn check_host() -> Result<(), Error> {

@@ -62,6 +62,9 @@ pub async fn start(cluster: &Cluster, spec: &Spec, mut values: Values, tasks: &T
     } else {
         addons::ensure(&admin, &node).await?;
     }
+    if is_new && !is_copy {
+        crate::defaults::standard_class(&admin, false).await?;
+    }
     let node_count = start_nodes(&server, &admin, &node, if is_new { spec.nodes } else { 0 }, tasks).await?;
     start_controllers(&server, &node, tasks).await?;
     // The original may have changed the binding that admin.conf relies on.

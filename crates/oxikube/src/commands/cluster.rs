@@ -2,10 +2,16 @@
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
-use disposable::{Backup, Cluster, Destination, Error, Kind, Name, NodeState, PortMapping, Request, Spec, State, Summary};
+use anyhow::{Context, Result, ensure};
+use disposable::{
+    Backup, Cluster, Destination, Error, Kind, Label, Mount, Name, NodeState, OnNodes, PortMapping, RealSpec, Request, Spec, State,
+    Summary, kind,
+};
 use rustix::fs::Mode;
 use steps::{hints, say};
 
@@ -68,6 +74,40 @@ pub enum Command {
         #[arg(value_parser = absolute)]
         file: PathBuf,
     },
+    /// Run a command on a node, as root, and exit with its exit code
+    Exec {
+        /// Name of the cluster
+        name: Name,
+        /// Node name, with or without the cluster's prefix
+        #[arg(default_value = "control-plane")]
+        node: String,
+        /// The command; the node has the host's programs
+        #[arg(last = true, default_value = "sh")]
+        command: Vec<OsString>,
+    },
+    /// Load images from Docker, Podman or nerdctl into the nodes
+    Load {
+        /// Name of the cluster
+        name: Name,
+        /// Image names
+        #[arg(required = true)]
+        images: Vec<String>,
+        /// Comma-separated nodes to load into [default: all]
+        #[arg(long, value_delimiter = ',')]
+        nodes: Vec<String>,
+    },
+    /// Print a kubeconfig for one cluster
+    Kubeconfig {
+        /// Name of the cluster
+        name: Name,
+    },
+    /// Copy the logs of nodes and pods to a directory, and print its path
+    Logs {
+        /// Name of the cluster
+        name: Name,
+        /// By default a temporary one
+        directory: Option<PathBuf>,
+    },
     /// Kill nodes and their pods without warning, keeping their files
     StopNode(Nodes),
     /// Start stopped nodes, and wait until they are ready
@@ -86,7 +126,7 @@ pub enum Command {
     #[command(hide = true)]
     Supervise { name: Name },
     #[command(hide = true)]
-    NodeInit { root: PathBuf },
+    NodeInit { root: PathBuf, boot: Option<String> },
 }
 
 #[derive(clap::Args)]
@@ -110,7 +150,7 @@ impl Clusters {
                 Err(error) => failures.push(format!("{error:#}")),
             }
         }
-        anyhow::ensure!(failures.is_empty(), failures.join("\n"));
+        ensure!(failures.is_empty(), failures.join("\n"));
         Ok(())
     }
 }
@@ -132,9 +172,6 @@ pub struct Options {
     /// Number of control planes; high availability needs 3
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9), conflicts_with_all = ["simulated", "from"])]
     control_planes: u32,
-    /// Publish a TCP port of the nodes on the host, by default on 127.0.0.1 (repeatable)
-    #[arg(long, value_name = "[ADDRESS:]HOST:NODE", conflicts_with_all = ["simulated", "from"])]
-    port: Vec<PortMapping>,
     /// Run a control plane with hollow nodes: no containers, and no root
     #[arg(long)]
     simulated: bool,
@@ -147,29 +184,100 @@ pub struct Options {
     /// Address of the API server on the host [default: a free port of 127.0.0.1]
     #[arg(long, value_name = "IP:PORT")]
     api_address: Option<SocketAddr>,
-    /// Configuration file of `oxikube up`, for all nodes; - is the standard input
+    /// Configuration file of `oxikube up`, for all nodes, or of kind; - is the standard input
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    real: RealOptions,
+}
+
+#[derive(clap::Args)]
+#[group(args = ["port", "mount", "node_label", "registries", "containerd_config", "registry", "host_port"], conflicts_with_all = ["simulated", "from"])]
+struct RealOptions {
+    /// Publish a port of the nodes on the host, by default on 127.0.0.1 (repeatable)
+    #[arg(long, value_name = "[ADDRESS:]HOST:NODE[/udp][@NODE]")]
+    port: Vec<PortMapping>,
+    /// Mount a file or directory of the host in the nodes (repeatable)
+    #[arg(long, value_name = "HOST_PATH:NODE_PATH[:ro][@NODE]")]
+    mount: Vec<OnNodes<Mount>>,
+    /// Label the nodes, or one such as @worker2 (repeatable)
+    #[arg(long, value_name = "KEY=VALUE[@NODE]")]
+    node_label: Vec<OnNodes<Label>>,
     /// registries.yaml with mirrors and credentials, for all nodes
-    #[arg(long, value_name = "FILE", value_parser = absolute, conflicts_with_all = ["simulated", "from"])]
+    #[arg(long, value_name = "FILE")]
     registries: Option<PathBuf>,
+    /// TOML file to merge into containerd's configuration, for all nodes
+    #[arg(long, value_name = "FILE")]
+    containerd_config: Option<PathBuf>,
+    #[command(flatten)]
+    loopback: RegistryOptions,
+}
+
+#[derive(clap::Args)]
+pub struct RegistryOptions {
+    /// Serve an image registry at localhost:PORT, for the host and the nodes [default port: 5001]
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5001")]
+    registry: Option<NonZeroU16>,
+    /// Let the nodes reach this TCP port of the host at localhost:PORT (repeatable)
+    #[arg(long, value_name = "PORT")]
+    host_port: Vec<NonZeroU16>,
+}
+
+impl RegistryOptions {
+    pub fn apply(self, spec: &mut RealSpec) {
+        spec.registry = self.registry.map(NonZeroU16::get);
+        spec.host_ports.extend(self.host_port.into_iter().map(NonZeroU16::get));
+    }
+}
+
+impl RealOptions {
+    fn apply(self, spec: &mut RealSpec) -> Result<()> {
+        spec.ports.extend(self.port);
+        spec.mounts.extend(self.mount);
+        spec.labels.extend(self.node_label);
+        self.loopback.apply(spec);
+        for (path, text) in [(self.registries, &mut spec.registries_text), (self.containerd_config, &mut spec.containerd_config)] {
+            let Some(path) = path else { continue };
+            ensure!(text.replace(read_input(&path)?).is_none(), "{} cannot be combined with containerdConfigPatches", path.display());
+        }
+        Ok(())
+    }
+}
+
+/// Translates kind's configuration, and prints the warnings.
+pub fn translate(config: Option<&str>, name: &str, image: &str, wait: Duration) -> Result<kind::Translation> {
+    let any_version = std::env::var(kind::ANY_VERSION_VARIABLE).is_ok_and(|value| api::features::boolean(&value) == Some(true));
+    let directory = &std::env::current_dir()?;
+    let translation = kind::translate(kind::Request { config, name, image, wait_seconds: wait.as_secs(), any_version, directory })?;
+    translation.warnings.iter().for_each(|warning| disposable::report(&format!("Warning: {warning}")));
+    Ok(translation)
 }
 
 impl Options {
-    fn spec(self) -> Result<Spec> {
+    fn spec(self, name: &str) -> Result<Spec> {
         let kind = match self.from {
             Some(file) => Kind::Copy(Backup { file, identity: self.identity }),
             None if self.simulated => Kind::Simulated,
-            None => Kind::Real { control_planes: self.control_planes, ports: self.port, registries: self.registries },
+            None => Kind::Real(Box::new(RealSpec { control_planes: self.control_planes, ..RealSpec::default() })),
         };
-        Ok(Spec {
+        let mut spec = Spec {
             nodes: self.nodes.unwrap_or(kind.default_nodes()),
             kind,
             config_text: self.config.as_deref().map(read_input).transpose()?,
             config: self.config,
             api_address: self.api_address,
             ..Spec::default()
-        })
+        };
+        if let Some(text) = spec.config_text.as_deref().filter(|text| kind::is_config(text)) {
+            let is_plain = matches!(spec.kind, Kind::Real(_)) && self.nodes.is_none() && self.control_planes == 1;
+            ensure!(is_plain, "kind's configuration file cannot be used with --nodes, --control-planes, --simulated or --from");
+            let translated = translate(Some(text), name, "", Duration::ZERO)?.spec;
+            spec = Spec { context: None, api_address: self.api_address.or(translated.api_address), ..translated };
+        }
+        if let Kind::Real(real) = &mut spec.kind {
+            self.real.apply(real)?;
+        }
+        Ok(spec)
     }
 }
 
@@ -183,12 +291,12 @@ pub fn read_input(path: &Path) -> Result<String> {
 pub async fn run(command: Command, umask: Mode) -> Result<()> {
     match command {
         Command::Create { name, options, kubeconfig, context, retain } => {
-            create(&name, Spec { context, retain, ..options.spec()? }, kubeconfig).await
+            create(&name, Spec { context, retain, ..options.spec(&name.to_string())? }, kubeconfig).await
         }
         Command::Stop(clusters) => clusters.for_each("stopped", Cluster::stop).await,
         Command::Start(clusters) => clusters.for_each("running", disposable::start).await,
         Command::Run { options, command } => {
-            let outcome = async { disposable::run(options.spec()?, &command[0], &command[1..], umask).await }.await;
+            let outcome = async { disposable::run(options.spec("run")?, &command[0], &command[1..], umask).await }.await;
             std::process::exit(outcome.inspect_err(|error| eprintln!("Error: {error:#}")).unwrap_or(CLUSTER_FAILED))
         }
         Command::List { output } => list(output).await,
@@ -199,6 +307,12 @@ pub async fn run(command: Command, umask: Mode) -> Result<()> {
             say!("Saved {}. It contains the cluster's private keys and Secrets.", file.display());
             Ok(())
         }
+        Command::Exec { name, node, command } => {
+            Err(Cluster::find(&name)?.exec(&node, &command[0]).await?.args(&command[1..]).exec()).context("cannot run nsenter")
+        }
+        Command::Load { name, images, nodes } => load(&Cluster::find(&name)?, &images, &nodes).await,
+        Command::Kubeconfig { name } => Cluster::find(&name)?.credentials(false)?.to_yaml().map(|text| say!("{text}")).map_err(Into::into),
+        Command::Logs { name, directory } => Cluster::find(&name)?.export_logs(directory).map(|path| say!("{}", path.display())),
         Command::StopNode(Nodes { name, nodes }) => change(&name, Request::Stop(nodes)).await,
         Command::StartNode(Nodes { name, nodes }) => change(&name, Request::Start(nodes)).await,
         Command::Partition { name, heal: true, .. } => change(&name, Request::Heal).await,
@@ -207,7 +321,7 @@ pub async fn run(command: Command, umask: Mode) -> Result<()> {
             crate::memory::trim_periodically(&base::Tasks::new());
             disposable::supervise(&name).await
         }
-        Command::NodeInit { root } => disposable::node_init(&root).await,
+        Command::NodeInit { root, boot } => disposable::node_init(&root, boot.as_deref()).await,
     }
 }
 
@@ -219,6 +333,13 @@ async fn create(name: &Name, spec: Spec, kubeconfig: Option<PathBuf>) -> Result<
     say!("The current context in {} is now {}.", destination.path.display(), cluster.context());
     say!("To delete the cluster: {}oxikube cluster delete {name}", hints::sudo());
     destination.warning().iter().for_each(|warning| disposable::report(warning));
+    Ok(())
+}
+
+async fn load(cluster: &Cluster, images: &[String], nodes: &[String]) -> Result<()> {
+    for image in images {
+        cluster.load_image(image, nodes, disposable::report).await?;
+    }
     Ok(())
 }
 
@@ -266,7 +387,7 @@ async fn list(format: Format) -> Result<()> {
 fn row(Summary { name, kind, state, status, ports, .. }: &Summary) -> [String; 6] {
     let unreachable = status.nodes.iter().filter(|node| node.state != NodeState::Running).count();
     let nodes = format!("{}/{}", status.node_count - unreachable, status.node_count);
-    let ports: Vec<String> = ports.iter().map(|port| format!("{}->{}", port.host, port.node)).collect();
+    let ports: Vec<String> = ports.iter().map(ToString::to_string).collect();
     [name.to_string(), kind.unwrap_or("unknown").to_owned(), format!("{state:?}"), nodes, status.server.clone(), ports.join(",")]
 }
 

@@ -15,9 +15,13 @@ pub struct Options {
 }
 
 pub fn run(options: &Options, cli: clap::Command) -> Result<()> {
+    print(options.shell, cli.subcommands(TOOLS.map(clap::Command::new)), "oxikube")
+}
+
+pub fn print(shell: Shell, mut cli: clap::Command, name: &str) -> Result<()> {
     // Buffered, because the generator panics on a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(options.shell, &mut cli.subcommands(TOOLS.map(clap::Command::new)), "oxikube", &mut script);
+    clap_complete::generate(shell, &mut cli, name, &mut script);
     say!("{}", String::from_utf8(script)?.trim_end());
     Ok(())
 }

@@ -8,6 +8,7 @@ pub mod config;
 pub mod dashboard;
 pub mod down;
 pub mod image;
+pub mod kind;
 pub mod leave;
 pub mod man;
 pub mod migrate;
