@@ -40,8 +40,8 @@ impl Heard {
                 ("spec", "nodeName") => from.text().map(|text| heard.node = text.into()),
                 ("status", "phase") => from.text().map(|text| heard.is_finished = matches!(&*text, "Succeeded" | "Failed")),
                 ("status", "podIP") => from.text().map(|text| heard.address = text.parse().ok()),
-                // Half of a pod, and of no concern where nothing is mounted.
-                ("metadata", "managedFields") | ("spec", "affinity" | "tolerations" | "volumes") => {
+                // Half of a pod, and of no concern once it is scheduled.
+                ("metadata", "managedFields") | ("spec", "affinity" | "tolerations") => {
                     kept.extend_from_slice(&json[copied..from.place()]);
                     kept.extend_from_slice(b"null");
                     from.jump().map(|_| copied = from.place())
@@ -82,12 +82,12 @@ mod tests {
     fn only_the_pods_own_fields_count() {
         let json =
             br#"{"kind": "Pod", "metadata": {"name": "p", "ownerReferences": [{"uid": "owner"}], "resourceVersion": "7", "uid": "u"},
-            "spec": {"nodeName": "hollow-1", "nodeSelector": {"nodeName": "x"}, "volumes": [{"name": "v"}]}, "status": {"podIP": "100.64.1.1", "reason": null}}"#;
+            "spec": {"nodeName": "hollow-1", "nodeSelector": {"nodeName": "x"}, "tolerations": [{"key": "k"}]}, "status": {"podIP": "100.64.1.1", "reason": null}}"#;
         let heard = Heard::decode(json).unwrap();
         assert_eq!((heard.uid(), heard.metadata.resource_version.as_deref()), ("u", Some("7")));
         assert_eq!((heard.node.as_str(), heard.address), ("hollow-1", Some(Ipv4Addr::new(100, 64, 1, 1))));
         let mut whole = Pod::decode(json).unwrap();
-        whole.spec.as_mut().unwrap().volumes = None;
+        whole.spec.as_mut().unwrap().tolerations = None;
         assert_eq!(heard.pod().unwrap(), whole);
         assert!(Heard::decode(&json[..json.len() - 1]).is_err());
     }

@@ -2,17 +2,20 @@
 //! there. `pod` is one look at a pod, `pods` follows all of them, `nodes` registers the nodes and keeps their leases. The API remembers everything.
 
 mod allocations;
+mod behavior;
+mod blockers;
 mod heard;
+mod members;
+mod node_status;
 mod nodes;
-pub mod pod;
+mod pod;
 mod pods;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use api::core::v1::{Node, NodeSystemInfo, Taint};
-use client::{Client, Recorder};
+use client::{Client, Recorder, ResourceExt};
 
 use crate::node::info;
 use crate::options::{self, ConfigError};
@@ -46,6 +49,9 @@ pub struct Options {
     /// Maximum number of pods per node
     #[arg(long, default_value_t = 110, value_parser = clap::value_parser!(u32).range(1..=254))]
     pub max_pods: u32,
+    /// More resources of each node, or other amounts: nvidia.com/gpu=8,...
+    #[arg(long, value_name = "NAME=AMOUNT", value_delimiter = ',', value_parser = capacity)]
+    pub capacity: Vec<(String, String)>,
     /// More labels for the nodes: key=value,...
     #[arg(long, value_delimiter = ',')]
     pub node_labels: Vec<String>,
@@ -59,6 +65,30 @@ fn quantity(text: &str) -> Result<String, String> {
     if amount.value() > 0 { Ok(text.to_owned()) } else { Err("must be more than nothing".into()) }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum CapacityError {
+    #[error("expected NAME=AMOUNT, such as nvidia.com/gpu=8")]
+    Syntax,
+    #[error("a resource is cpu, memory, pods, ephemeral-storage, hugepages-SIZE or DOMAIN/NAME")]
+    Name,
+    #[error("an amount is a positive quantity; a whole number for DOMAIN/NAME, and at most 254 for pods")]
+    Amount,
+}
+
+/// Parses one entry of `--capacity`.
+pub fn capacity(text: &str) -> Result<(String, String), CapacityError> {
+    let (name, amount) = text.split_once('=').ok_or(CapacityError::Syntax)?;
+    let is_valid = match name {
+        _ if !api::names::qualified_name(name).is_empty() => return Err(CapacityError::Name),
+        "pods" => matches!(amount.parse::<u8>(), Ok(1..=254)),
+        _ if name.contains('/') => crate::pod::resources::millis(Some(&api::Quantity(amount.into()))) % 1000 == 0,
+        "cpu" | "memory" | "ephemeral-storage" => true,
+        _ if name.starts_with("hugepages-") => true,
+        _ => return Err(CapacityError::Name),
+    };
+    Ok((name.to_owned(), quantity(amount).ok().filter(|_| is_valid).ok_or(CapacityError::Amount)?))
+}
+
 /// With the number behind it a prefix has to be a name of the API and a label's value.
 fn prefix(text: &str) -> Result<String, String> {
     let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -69,78 +99,74 @@ fn prefix(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Which nodes a process is responsible for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Only those that it generates: the cluster may have real nodes, other groups, or kwok itself.
+    Group,
+    /// Also those that users create with kwok's annotation.
+    Cluster,
+}
+
 /// What all hollow nodes have in common.
 struct Fleet {
     options: Options,
-    /// Name and address of the nodes that the cluster already had, sorted by name. They are numbered after the generated ones.
-    adopted: Vec<(String, Option<String>)>,
+    scope: Scope,
+    /// The generated nodes come first.
+    members: members::Members,
     labels: BTreeMap<String, String>,
     taints: Vec<Taint>,
     client: Client,
     recorder: Recorder,
     system_info: NodeSystemInfo,
-    /// By node number.
-    allocations: Vec<parking_lot::Mutex<allocations::Allocations>>,
 }
 
 impl Fleet {
-    fn count(&self) -> u32 {
-        self.options.nodes + self.adopted.len() as u32
-    }
-
-    fn adopted(&self, node: u32) -> Option<&(String, Option<String>)> {
-        self.adopted.get(node.checked_sub(self.options.nodes)? as usize)
-    }
-
-    fn name(&self, node: u32) -> String {
-        self.adopted(node).map_or_else(|| format!("{}-{node}", self.options.name_prefix), |(name, _)| name.clone())
-    }
-
-    /// The number of a node of ours.
-    fn number(&self, name: &str) -> Option<u32> {
-        if let Ok(index) = self.adopted.binary_search_by(|(known, _)| known.as_str().cmp(name)) {
-            return Some(self.options.nodes + index as u32);
+    fn new(options: Options, scope: Scope, existing: &[Node], client: Client) -> Result<Arc<Self>, ConfigError> {
+        let members = members::Members::new(existing);
+        for number in 0..options.nodes {
+            members.add(format!("{}-{number}", options.name_prefix), None);
         }
-        let digits = name.strip_prefix(&*self.options.name_prefix)?.strip_prefix('-')?;
-        let number = digits.parse().ok().filter(|number| *number < self.options.nodes)?;
-        // Not `hollow-007`.
-        (digits.len() == 1 || !digits.starts_with(['0', '+'])).then_some(number)
+        for node in existing.iter().filter(|node| members.named(&node.name_any()).is_none()) {
+            members.adopt(node);
+        }
+        let labels = options::labels(&options.node_labels)?;
+        let taints = options::taints(&options.register_with_taints)?;
+        let system_info = info::system_info(&RuntimeVersion { name: "hollow".into(), version: env!("CARGO_PKG_VERSION").into() });
+        let recorder = Recorder::new(client.clone(), "kubelet", "");
+        Ok(Arc::new(Self { options, scope, members, labels, taints, client, recorder, system_info }))
     }
 
-    fn address(&self, node: u32) -> String {
-        let known = self.adopted(node).and_then(|(_, address)| address.clone());
-        known.unwrap_or_else(|| Ipv4Addr::from(NODE_ADDRESSES + node + 1).to_string())
+    fn start(self: &Arc<Self>, tasks: &base::Tasks) {
+        let pods = pods::Pods::new(self);
+        nodes::Nodes::start(self, pods.clone(), tasks);
+        pods.start(tasks);
     }
 }
 
 /// Starts the nodes; they go on until `tasks` stops. They stay in the API then, and a later call goes on with them.
 pub fn start(options: Options, client: Client, tasks: &base::Tasks) -> Result<(), ConfigError> {
-    adopt(options, &[], client, tasks)
+    Fleet::new(options, Scope::Group, &[], client).map(|fleet| fleet.start(tasks))
 }
 
-/// Like [`start`], and also acts as the kubelet of the `existing` nodes, which keep their labels, capacity and pods.
+/// Like [`start`], and also acts as the kubelet of the `existing` nodes and of any with kwok's annotation. They keep their labels, capacity and pods.
 pub fn adopt(options: Options, existing: &[Node], client: Client, tasks: &base::Tasks) -> Result<(), ConfigError> {
-    let address = |node: &Node| {
-        let addresses = node.status.as_ref()?.addresses.as_ref()?;
-        addresses.iter().find(|address| address.type_ == "InternalIP").map(|found| found.address.clone())
-    };
-    let sorted: BTreeMap<_, _> = existing.iter().filter_map(|node| Some((node.metadata.name.clone()?, address(node)))).collect();
-    let allocations = (0..options.nodes as usize + sorted.len()).map(|_| Default::default()).collect();
-    let adopted = sorted.into_iter().collect();
-    let labels = options::labels(&options.node_labels)?;
-    let taints = options::taints(&options.register_with_taints)?;
-    let runtime = RuntimeVersion { name: "hollow".into(), version: env!("CARGO_PKG_VERSION").into() };
-    let recorder = Recorder::new(client.clone(), "kubelet", "");
-    let fleet =
-        Arc::new(Fleet { allocations, adopted, labels, taints, client, recorder, system_info: info::system_info(&runtime), options });
-    nodes::Nodes::start(&fleet, tasks);
-    pods::Pods::start(&fleet, tasks);
-    Ok(())
+    Fleet::new(options, Scope::Cluster, existing, client).map(|fleet| fleet.start(tasks))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn capacities() {
+        for text in ["nvidia.com/gpu=8", "cpu=500m", "hugepages-2Mi=1Gi", "pods=254"] {
+            assert!(capacity(text).is_ok(), "{text}");
+        }
+        for text in ["", "cpu", "=1", "gpu=1", "a/b/c=1", "a.io/gpu=0.5", "a.io/gpu=many", "memory=-1", "pods=255"] {
+            assert!(capacity(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn names() {

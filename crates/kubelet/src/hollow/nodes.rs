@@ -1,4 +1,4 @@
-//! The node objects and their leases. A node that the API has and shows as ready is left alone.
+//! The node objects and their leases. A node that the API has with a complete status is left alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,18 +6,25 @@ use std::time::Duration;
 use api::Quantity;
 use api::coordination::v1::Lease;
 use api::core::v1::{Node, NodeAddress, NodeSpec, NodeStatus};
+use base::hash::HashMap;
 use client::watch::{Step, follow};
-use client::{Api, Selection, WorkQueue};
+use client::{Api, ResourceExt, Selection, WorkQueue};
 use futures::StreamExt;
 use kube::api::{Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::Value;
 
-use super::{Fleet, LABEL, POD_ADDRESSES};
+use super::members::Member;
+use super::node_status::{self, Resources};
+use super::pods::Pods;
+use super::{Fleet, LABEL, POD_ADDRESSES, Scope};
 use crate::eviction::thresholds::Pressure;
 use crate::node::{lease, status};
 use crate::objects::{api_text, has_reason};
 
+/// kwok manages the Nodes on which this annotation is `fake`.
+const KWOK_ANNOTATION: &str = "kwok.x-k8s.io/node";
+const EPHEMERAL_STORAGE: &str = "100Gi";
 const WORKERS: usize = 16;
 /// Upstream's defaults: a lease holds for so many seconds and is renewed at a quarter of that.
 const LEASE_SECONDS: i32 = 40;
@@ -25,13 +32,14 @@ const LEASE_PERIOD: Duration = Duration::from_secs(10);
 /// Leases are renewed in so many groups, so that the server's load is even.
 const GROUPS: u32 = 100;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Known {
     /// Nobody has named it yet.
     #[default]
     Absent,
-    NotReady,
-    Ready,
+    /// Its status needs this patch.
+    Stale(Value),
+    Current,
 }
 
 #[derive(Default)]
@@ -39,21 +47,24 @@ struct Entry {
     known: Known,
     uid: Option<String>,
     lease: Option<Lease>,
+    /// When the status was last current.
+    capacity: Resources,
 }
 
 pub(super) struct Nodes {
     fleet: Arc<Fleet>,
-    entries: Vec<Mutex<Entry>>,
+    pods: Arc<Pods>,
+    /// By node number.
+    entries: Mutex<HashMap<u32, Entry>>,
     queue: WorkQueue<u32>,
 }
 
 impl Nodes {
-    pub fn start(fleet: &Arc<Fleet>, tasks: &base::Tasks) {
+    pub fn start(fleet: &Arc<Fleet>, pods: Arc<Pods>, tasks: &base::Tasks) {
         // Pods may be listed before their nodes.
-        let status = fleet.status(0);
-        fleet.allocations.iter().take(fleet.options.nodes as usize).for_each(|node| node.lock().set_status(Some(&status)));
-        let entries = (0..fleet.count()).map(|_| Mutex::default()).collect();
-        let nodes = Arc::new(Self { fleet: fleet.clone(), entries, queue: WorkQueue::new() });
+        let status = NodeStatus { allocatable: Some(fleet.capacity()), ..NodeStatus::default() };
+        (0..fleet.options.nodes).for_each(|number| fleet.members.get(number).allocations.lock().set_status(Some(&status)));
+        let nodes = Arc::new(Self { fleet: fleet.clone(), pods, entries: Mutex::default(), queue: WorkQueue::new() });
         for _ in 0..WORKERS {
             let nodes = nodes.clone();
             tasks.spawn_restarting("hollow-nodes", move || nodes.clone().work());
@@ -64,43 +75,61 @@ impl Nodes {
     }
 
     async fn follow(self: Arc<Self>) {
-        let group = self.fleet.adopted.is_empty().then(|| format!("{LABEL}={}", self.fleet.options.name_prefix));
+        let group = (self.fleet.scope == Scope::Group).then(|| format!("{LABEL}={}", self.fleet.options.name_prefix));
         let selection = Selection::new("", group.unwrap_or_default());
         let api: Api<Node> = Api::all(self.fleet.client.clone());
         follow(&api, &selection, |step| self.step(step)).await;
     }
 
+    fn entry<T>(&self, number: u32, access: impl FnOnce(&mut Entry) -> T) -> T {
+        access(self.entries.lock().entry(number).or_default())
+    }
+
     fn step(&self, step: Step<Node>) {
-        let entry = |node: &Node| self.fleet.number(node.metadata.name.as_deref().unwrap_or_default());
         match step {
-            Step::Listing => self.entries.iter().for_each(|entry| entry.lock().known = Known::Absent),
-            Step::Listed(node) | Step::Applied(node) => {
-                let Some(number) = entry(&node) else { return };
-                self.fleet.allocations[number as usize].lock().set_status(node.status.as_ref());
-                let known = if is_ready(&node) { Known::Ready } else { Known::NotReady };
-                let mut entry = self.entries[number as usize].lock();
-                entry.known = known;
-                entry.uid.clone_from(&node.metadata.uid);
-                if known == Known::NotReady {
-                    self.queue.add(number);
-                }
-            }
+            Step::Listing => self.entries.lock().values_mut().for_each(|entry| entry.known = Known::Absent),
+            Step::Listed(node) | Step::Applied(node) => self.observe(&node),
             Step::Complete => {
-                let absent = (0..self.fleet.options.nodes).filter(|number| self.entries[*number as usize].lock().known == Known::Absent);
+                let absent = (0..self.fleet.options.nodes).filter(|number| self.entry(*number, |entry| entry.known == Known::Absent));
                 absent.for_each(|number| self.queue.add(number));
             }
             // As a real node, it does not come back by itself.
-            Step::Deleted(_) | Step::Seen(_) => {}
+            Step::Deleted(node) => {
+                if let Some(member) = self.fleet.members.named(&node.name_any()) {
+                    self.entries.lock().insert(member.number, Entry { known: Known::Current, ..Entry::default() });
+                }
+            }
+            Step::Seen(_) => {}
+        }
+    }
+
+    fn observe(&self, node: &Node) {
+        let is_fake = node.annotations().get(KWOK_ANNOTATION).is_some_and(|value| value == "fake");
+        let (member, is_new) = match self.fleet.members.named(&node.name_any()) {
+            Some(member) => (member, false),
+            None if is_fake && self.fleet.scope == Scope::Cluster => (self.fleet.members.adopt(node), true),
+            None => return,
+        };
+        member.allocations.lock().set_status(node.status.as_ref());
+        self.entry(member.number, |entry| {
+            entry.uid.clone_from(&node.metadata.uid);
+            entry.known = node_status::patch(node, &entry.capacity, &self.fleet.status(&member)).map_or(Known::Current, Known::Stale);
+            match entry.known {
+                Known::Current => entry.capacity = node.status.as_ref().and_then(|status| status.capacity.clone()).unwrap_or_default(),
+                _ => self.queue.add(member.number),
+            }
+        });
+        if is_new {
+            self.pods.claim(&member);
         }
     }
 
     async fn work(self: Arc<Self>) {
         while let Some(number) = self.queue.get().await {
-            let known = self.entries[number as usize].lock().known;
-            let done = match known {
-                Known::Absent => self.register(number).await,
-                Known::NotReady => self.report(number).await,
-                Known::Ready => Ok(()),
+            let done = match self.entry(number, |entry| entry.known.clone()) {
+                Known::Absent if number < self.fleet.options.nodes => self.register(number).await,
+                Known::Stale(patch) => self.report(number, patch).await,
+                Known::Absent | Known::Current => Ok(()),
             };
             match done {
                 Ok(()) => self.queue.forget(&number),
@@ -129,31 +158,29 @@ impl Nodes {
         }
     }
 
-    async fn report(&self, number: u32) -> Result<(), kube::Error> {
+    async fn report(&self, number: u32, patch: Value) -> Result<(), kube::Error> {
         let api: Api<Node> = Api::all(self.fleet.client.clone());
-        let patch = json!({ "status": { "conditions": self.fleet.status(number).conditions } });
         match api.patch_status(&self.fleet.name(number), &PatchParams::default(), &Patch::Strategic(patch)).await {
-            Err(error) if has_reason(&error, "NotFound") => Ok(()),
+            // The watch brings the newer state.
+            Err(error) if has_reason(&error, "NotFound") || has_reason(&error, "Conflict") => Ok(()),
             answer => answer.map(drop),
         }
     }
 
     async fn renew_leases(self: Arc<Self>) {
-        let groups = self.fleet.count().clamp(1, GROUPS);
-        let mut ticks = tokio::time::interval(LEASE_PERIOD / groups);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for group in (0..groups).cycle() {
-            ticks.tick().await;
-            let due = (group..self.fleet.count()).step_by(groups as usize);
-            futures::stream::iter(due).for_each_concurrent(WORKERS, |number| self.renew_lease(number)).await;
+        loop {
+            let groups = self.fleet.members.count().clamp(1, GROUPS);
+            for group in 0..groups {
+                let pause = tokio::time::sleep(LEASE_PERIOD / groups);
+                let due = (group..self.fleet.members.count()).step_by(groups as usize);
+                futures::stream::iter(due).for_each_concurrent(WORKERS, |number| self.renew_lease(number)).await;
+                pause.await;
+            }
         }
     }
 
     async fn renew_lease(&self, number: u32) {
-        let (held, uid) = {
-            let mut entry = self.entries[number as usize].lock();
-            (entry.lease.take(), entry.uid.clone())
-        };
+        let (held, uid) = self.entry(number, |entry| (entry.lease.take(), entry.uid.clone()));
         // The lease belongs to the node object, which has to be there first.
         if uid.is_some() {
             self.write_lease(number, uid, held).await;
@@ -162,18 +189,17 @@ impl Nodes {
 
     async fn write_lease(&self, number: u32, uid: Option<String>, held: Option<Lease>) {
         match lease::renew(&self.fleet.client, &self.fleet.name(number), LEASE_SECONDS, uid, held).await {
-            Ok(lease) => self.entries[number as usize].lock().lease = Some(lease),
+            Ok(lease) => self.entry(number, |entry| entry.lease = Some(lease)),
             Err(error) => tracing::debug!(node = self.fleet.name(number), error = api_text(&error), "cannot renew a lease"),
         }
     }
 }
 
-fn is_ready(node: &Node) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
-}
-
 impl Fleet {
+    fn name(&self, number: u32) -> String {
+        self.members.get(number).name.clone()
+    }
+
     fn node(&self, number: u32) -> Node {
         let (name, zone) = (self.name(number), format!("zone-{}", number % self.options.zones));
         let labels = [
@@ -189,26 +215,31 @@ impl Fleet {
         all.extend(self.labels.clone());
         let taints = Some(self.taints.clone()).filter(|taints| !taints.is_empty());
         // Its own range, so that real nodes keep the cluster's.
-        let range = Some(format!("{}/24", std::net::Ipv4Addr::from(POD_ADDRESSES + (number << 8))));
+        let range = Some(format!("{}/24", std::net::Ipv4Addr::from(POD_ADDRESSES + (self.members.get(number).subnet << 8))));
         let spec = NodeSpec { taints, pod_cidrs: range.clone().map(|range| vec![range]), pod_cidr: range, ..NodeSpec::default() };
-        let mut node = Node { spec: Some(spec), status: Some(self.status(number)), ..Node::default() };
+        let mut node = Node { spec: Some(spec), status: Some(self.status(&self.members.get(number))), ..Node::default() };
         node.metadata.labels = Some(all);
         node.metadata.name = Some(name);
         node
     }
 
-    fn status(&self, number: u32) -> NodeStatus {
-        let options = &self.options;
-        let amounts = [("cpu", options.cpu.clone()), ("memory", options.memory.clone()), ("pods", options.max_pods.to_string())];
-        let capacity: std::collections::BTreeMap<_, _> = amounts.map(|(name, amount)| (name.to_owned(), Quantity(amount))).into();
+    fn capacity(&self) -> Resources {
+        let (options, pods) = (&self.options, self.options.max_pods.to_string());
+        let usual = [("cpu", &*options.cpu), ("memory", &options.memory), ("pods", &pods), ("ephemeral-storage", EPHEMERAL_STORAGE)];
+        let amounts = usual.into_iter().chain(options.capacity.iter().map(|(name, amount)| (name.as_str(), amount.as_str())));
+        amounts.map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned()))).collect()
+    }
+
+    fn status(&self, member: &Member) -> NodeStatus {
+        let capacity = self.capacity();
         let address = |type_: &str, address: String| NodeAddress { type_: type_.into(), address };
         let mut system_info = self.system_info.clone();
-        system_info.machine_id = self.name(number);
-        system_info.system_uuid = self.name(number);
+        system_info.machine_id.clone_from(&member.name);
+        system_info.system_uuid.clone_from(&member.name);
         NodeStatus {
             allocatable: Some(capacity.clone()),
             capacity: Some(capacity),
-            addresses: Some(vec![address("InternalIP", self.address(number)), address("Hostname", self.name(number))]),
+            addresses: Some(vec![address("InternalIP", member.address.clone()), address("Hostname", member.name.clone())]),
             conditions: Some(status::conditions(&[], Pressure::default(), &[], &crate::pod::api_now())),
             node_info: Some(system_info),
             declared_features: Some(api::features::DECLARED.map(String::from).into()),

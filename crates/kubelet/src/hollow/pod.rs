@@ -5,23 +5,27 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use api::core::v1::{Container, ContainerState, ContainerStatus, Pod, PodStatus};
+use client::EventType;
 use jiff::Timestamp;
 
+use super::behavior::Behavior;
+use super::blockers::Blockers;
 use crate::pod::container_status::{Input, Reasons};
 use crate::pod::plan::{Known, Plan, plan};
 use crate::pod::resize::Resize;
 use crate::pod::restart::{INITIAL_BACKOFF, MAX_BACKOFF};
 use crate::pod::status::{NodeView, Verdict, generate};
-use crate::pod::{Slot, annotation, api_status, api_time, container_at, container_in, is_sidecar, is_terminal_phase, slots, spec, uid};
+use crate::pod::{Slot, api_status, api_time, container_at, container_in, is_sidecar, is_terminal_phase, slots, spec, uid};
 use crate::pod::{described, rounds, worker};
 use crate::probes::Results;
 use crate::runtime::labels::container_hash;
 use crate::runtime::{ContainerRecord, RuntimePod, SandboxRecord, State};
 
-/// Annotation of a pod: how long its containers run before they end by themselves (`30s`).
-pub const RUNS_FOR: &str = "hollow.oxikube.io/runs-for";
-/// Annotation of a pod: with which code they end.
-pub const EXIT_CODE: &str = "hollow.oxikube.io/exit-code";
+pub const FAILED_MOUNT: &str = "FailedMount";
+const STARTED: &str = "Started";
+/// A blocked pod is retried after a tenth of its age, within these bounds.
+const MIN_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(10);
 /// Containers of pods that are not always restarted are expected to end.
 const TASK: Duration = Duration::from_secs(1);
 /// Delays are computed from the wall clock, which may be corrected meanwhile.
@@ -31,28 +35,49 @@ const RUNTIME: &str = "hollow";
 /// What a look at a pod comes to.
 pub struct Look {
     pub status: PodStatus,
-    /// Reason, sentence, and the container's field.
-    pub events: Vec<(&'static str, String, String)>,
+    pub events: Vec<Event>,
     /// When something will be different by itself.
     pub again: Option<Duration>,
 }
 
+impl Look {
+    pub fn starts_container(&self) -> bool {
+        self.events.iter().any(|event| event.reason == STARTED)
+    }
+}
+
+pub struct Event {
+    pub type_: EventType,
+    pub reason: &'static str,
+    pub message: String,
+    /// The container's field path.
+    pub field: Option<String>,
+}
+
+impl Event {
+    fn warning(reason: &'static str, message: &str, field: Option<String>) -> Self {
+        Self { type_: EventType::Warning, reason, message: message.to_owned(), field }
+    }
+}
+
 struct Machine<'a> {
+    behavior: Behavior,
+    blockers: &'a Blockers,
     pod: &'a Pod,
     now: Timestamp,
     runtime: RuntimePod,
     reasons: Reasons,
-    events: Vec<(&'static str, String, String)>,
+    events: Vec<Event>,
     again: Option<Duration>,
 }
 
 /// `None`: the pod is over, and its status stays as it is. Nothing of a pod that is being deleted runs any more after this.
-pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, now: Timestamp) -> Option<Look> {
+pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, blockers: &Blockers, now: Timestamp) -> Option<Look> {
     let deleted = pod.metadata.deletion_timestamp.is_some();
     if !deleted && is_terminal_phase(api_status(pod).phase.as_deref()) {
         return None;
     }
-    let mut machine = Machine { pod, now, runtime: remembered(pod), reasons: Reasons::new(), events: Vec::new(), again: None };
+    let mut machine = Machine::new(pod, blockers, now);
     // Before the first look the time has not begun.
     let whole = || spec(pod).active_deadline_seconds.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs);
     let left = worker::deadline_left(pod, now).or_else(whole);
@@ -61,7 +86,7 @@ pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, now: Timestamp) -> Option<Lo
         .map(|_| Verdict::new("DeadlineExceeded", "Pod was active on the node longer than the specified deadline"));
     if deleted || verdict.is_some() {
         machine.stop();
-    } else {
+    } else if !machine.runtime.sandboxes.is_empty() || machine.prepare() {
         machine.run(pod_ip);
     }
     let hosts = [node_ip.to_owned()];
@@ -77,12 +102,46 @@ pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, now: Timestamp) -> Option<Lo
 
 /// The final status of a pod that its node does not admit.
 pub(super) fn reject(pod: &Pod, verdict: &Verdict, node_ip: &str, now: Timestamp) -> Look {
-    let machine = Machine { pod, now, runtime: remembered(pod), reasons: Reasons::new(), events: Vec::new(), again: None };
+    let blockers = Blockers::default();
+    let machine = Machine::new(pod, &blockers, now);
     let status = machine.status(Some(verdict), &NodeView { host_ips: &[node_ip.to_owned()], now: api_time(now) }, true);
     Look { status, events: Vec::new(), again: None }
 }
 
-impl Machine<'_> {
+impl<'a> Machine<'a> {
+    fn new(pod: &'a Pod, blockers: &'a Blockers, now: Timestamp) -> Self {
+        Self {
+            behavior: Behavior::of(pod),
+            blockers,
+            pod,
+            now,
+            runtime: remembered(pod),
+            reasons: Reasons::new(),
+            events: Vec::new(),
+            again: None,
+        }
+    }
+
+    /// The time since the node accepted the pod.
+    fn age(&self) -> Duration {
+        api_status(self.pod).start_time.as_ref().and_then(|start| self.now.duration_since(start.0).try_into().ok()).unwrap_or_default()
+    }
+
+    fn retry_later(&mut self) {
+        self.wait(Some((self.age() / 10).clamp(MIN_RETRY, MAX_RETRY)));
+    }
+
+    /// The steps before the sandbox. Returns whether they are complete.
+    fn prepare(&mut self) -> bool {
+        self.events.extend(self.behavior.warnings.iter().map(|message| Event::warning("InvalidAnnotation", message, None)));
+        self.events.extend(self.blockers.mounts.iter().map(|message| Event::warning(FAILED_MOUNT, message, None)));
+        self.wait(self.behavior.starts_after.map(|delay| delay.saturating_sub(self.age())).filter(|left| !left.is_zero()));
+        if !self.blockers.mounts.is_empty() {
+            self.retry_later();
+        }
+        self.again.is_none()
+    }
+
     fn status(&self, verdict: Option<&Verdict>, view: &NodeView<'_>, terminal: bool) -> PodStatus {
         let (resize, probes) = (Resize::new(self.pod), self.probes().0);
         let (pod, runtime, reasons) = (self.pod, &self.runtime, &self.reasons);
@@ -151,12 +210,22 @@ impl Machine<'_> {
                 return false;
             }
         }
+        if let Some(blocker) = self.blockers.containers.get(&container.name) {
+            if self.reasons.insert(container.name, blocker.clone()).is_none() {
+                self.events.push(Event::warning("Failed", &format!("Error: {}", blocker.1), Some(field)));
+            }
+            self.retry_later();
+            return false;
+        }
         let restart_count = last.map_or(0, |last| last.restart_count + 1);
         let image = container.image.clone().unwrap_or_default();
         let name = &container.name;
-        self.events.push(("Pulled", format!("Container image {image:?} already present on machine"), field.clone()));
-        self.events.push(("Created", format!("Created container: {name}"), field.clone()));
-        self.events.push(("Started", format!("Started container {name}"), field));
+        let steps = [
+            ("Pulled", format!("Container image {image:?} already present on machine")),
+            ("Created", format!("Created container: {name}")),
+            (STARTED, format!("Started container {name}")),
+        ];
+        self.events.extend(steps.map(|(reason, message)| Event { type_: EventType::Normal, reason, message, field: Some(field.clone()) }));
         let id = format!("{}-{name}-{restart_count}", uid(self.pod));
         let mut record = ContainerRecord { restart_count, started_ns: self.nanos(), created_ns: self.nanos(), ..record(&container, id) };
         rounds::mark(&mut record.annotations, rounds::current(self.pod, &self.runtime));
@@ -177,10 +246,10 @@ impl Machine<'_> {
     }
 
     fn end_those_that_are_due(&mut self) {
-        let (now, code) = (self.nanos(), annotation(self.pod, EXIT_CODE).and_then(|text| text.parse().ok()).unwrap_or(0));
+        let now = self.nanos();
         for slot in slots(self.pod) {
             let Some(container) = container_in(self.pod, slot) else { continue };
-            let Some((life, code)) = life(self.pod, &container, slot, code) else { continue };
+            let Some((life, code)) = life(self.pod, &container, slot, &self.behavior) else { continue };
             let running =
                 self.runtime.containers.iter_mut().find(|record| record.name == container.name).filter(|record| record.is_running());
             let Some(record) = running else { continue };
@@ -196,6 +265,7 @@ impl Machine<'_> {
     /// Probes succeed once their first delay is over. Also says when the next one will.
     fn probes(&self) -> (Results, Option<Duration>) {
         let (mut results, mut next) = (Results::default(), None);
+        let ready_after = self.behavior.ready_after.unwrap_or_default().as_secs_f64().ceil() as i64;
         let mut due = |record: &ContainerRecord, seconds: i64| {
             let left = record.started_ns.saturating_add(seconds.saturating_mul(1_000_000_000)) - self.nanos();
             let left = u64::try_from(left).ok().filter(|left| *left > 0).map(Duration::from_nanos);
@@ -210,7 +280,7 @@ impl Machine<'_> {
             let started = due(record, startup);
             results.startup.insert(record.id.clone(), started);
             if let Some(readiness) = delay(&container.readiness_probe) {
-                results.readiness.insert(record.id.clone(), started && due(record, startup.max(readiness)));
+                results.readiness.insert(record.id.clone(), started && due(record, startup.max(readiness).max(ready_after)));
             }
         }
         // A start-up probe that has not succeeded yet has not failed either.
@@ -220,14 +290,14 @@ impl Machine<'_> {
 }
 
 /// How long a container runs and how it ends; `None`: for ever.
-fn life(pod: &Pod, container: &Container, slot: Slot, code: i32) -> Option<(Duration, i32)> {
+fn life(pod: &Pod, container: &Container, slot: Slot, behavior: &Behavior) -> Option<(Duration, i32)> {
     match slot {
         Slot::Init(_) => (!is_sidecar(container)).then_some((Duration::ZERO, 0)),
         Slot::Ephemeral(_) => None,
         Slot::Regular(_) => {
-            let told = annotation(pod, RUNS_FOR).and_then(|text| base::duration::parse(text).ok());
             let task = spec(pod).restart_policy.as_deref().is_some_and(|policy| policy != "Always");
-            told.or(task.then_some(TASK)).map(|life| (life, code))
+            let code = behavior.exit_code.unwrap_or(0);
+            behavior.runs_for.or((task || code != 0).then_some(TASK)).map(|life| (life, code))
         }
     }
 }
@@ -324,91 +394,4 @@ fn of_state(container: &Container, status: &ContainerStatus, state: &ContainerSt
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    /// Looks again and again, as the API would have it, until nothing changes by itself or `seconds` are over. Says what was seen: phase, ready, restarts.
-    fn story(mut pod: Value, seconds: i64) -> Vec<(String, bool, i32)> {
-        let (mut now, mut seen) = (1_000_000, Vec::new());
-        let end = now + seconds;
-        pod["metadata"]["uid"] = "u".into();
-        let mut pod: Pod = serde_json::from_value(pod).unwrap();
-        while let Some(look) = look(&pod, "198.18.0.1", "100.64.0.1", Timestamp::from_second(now).unwrap()) {
-            let first = look.status.container_statuses.iter().flatten().next();
-            let fact = (look.status.phase.clone().unwrap(), first.is_some_and(|c| c.ready), first.map_or(0, |c| c.restart_count));
-            if seen.last() != Some(&fact) {
-                seen.push(fact);
-            }
-            pod.status = Some(look.status);
-            // What the API shows is enough to go on, and changes nothing by itself.
-            let again = super::look(&pod, "198.18.0.1", "x", Timestamp::from_second(now).unwrap());
-            assert!(again.is_none_or(|again| Some(&again.status) == pod.status.as_ref() && again.events.is_empty()));
-            let Some(delay) = look.again else { break };
-            now += i64::try_from(delay.as_millis().div_ceil(1000)).unwrap();
-            if now > end {
-                break;
-            }
-        }
-        seen
-    }
-
-    fn check(pod: Value, seconds: i64, wanted: &[(&str, bool, i32)]) {
-        let seen = story(pod.clone(), seconds);
-        let wanted: Vec<_> = wanted.iter().map(|(phase, ready, restarts)| ((*phase).to_owned(), *ready, *restarts)).collect();
-        assert_eq!(seen, wanted, "{pod}");
-    }
-
-    #[test]
-    fn lives() {
-        let one = json!([{ "name": "c", "image": "i" }]);
-        check(json!({ "metadata": {}, "spec": { "containers": one } }), 100, &[("Running", true, 0)]);
-        check(
-            json!({ "metadata": {}, "spec": { "containers": one, "restartPolicy": "Never", "initContainers": [{ "name": "i", "image": "i" }] } }),
-            100,
-            &[("Running", true, 0), ("Succeeded", false, 0)],
-        );
-        let fails = json!({ "annotations": { RUNS_FOR: "2s", EXIT_CODE: "3" } });
-        check(
-            json!({ "metadata": fails, "spec": { "containers": one, "restartPolicy": "Never" } }),
-            100,
-            &[("Running", true, 0), ("Failed", false, 0)],
-        );
-        check(
-            json!({ "metadata": fails, "spec": { "containers": one, "restartPolicy": "Always" } }),
-            15,
-            &[("Running", true, 0), ("Running", true, 1), ("Running", false, 1), ("Running", true, 2)],
-        );
-        let probed = json!([{ "name": "c", "image": "i", "startupProbe": { "initialDelaySeconds": 3 }, "readinessProbe": { "initialDelaySeconds": 7 } }]);
-        check(json!({ "metadata": {}, "spec": { "containers": probed } }), 100, &[("Running", false, 0), ("Running", true, 0)]);
-        check(
-            json!({ "metadata": {}, "spec": { "containers": one, "activeDeadlineSeconds": 5 } }),
-            100,
-            &[("Running", true, 0), ("Failed", false, 0)],
-        );
-    }
-
-    #[test]
-    fn a_clock_that_is_briefly_wrong_does_not_stall_a_pod() {
-        let pod =
-            json!({ "metadata": { "uid": "u" }, "spec": { "containers": [{ "name": "c", "image": "i" }], "restartPolicy": "Never" } });
-        let (mut pod, at): (Pod, _) = (serde_json::from_value(pod).unwrap(), |second| Timestamp::from_second(second).unwrap());
-        pod.status = look(&pod, "n", "p", at(1_000_000)).map(|look| look.status);
-        assert_eq!(look(&pod, "n", "p", at(990_000)).unwrap().again, Some(MAX_DELAY));
-    }
-
-    #[test]
-    fn a_deleted_pod_ends_and_another_image_starts_anew() {
-        let pod = json!({ "metadata": { "uid": "u" }, "spec": { "containers": [{ "name": "c", "image": "i" }] } });
-        let (mut pod, now): (Pod, _) = (serde_json::from_value(pod).unwrap(), Timestamp::from_second(1_000_000).unwrap());
-        pod.status = look(&pod, "n", "p", now).map(|look| look.status);
-        let mut newer = pod.clone();
-        newer.spec.as_mut().unwrap().containers[0].image = Some("j".into());
-        let shown = look(&newer, "n", "p", now).unwrap().status.container_statuses.unwrap();
-        assert_eq!((shown[0].image.as_str(), shown[0].restart_count), ("j", 1));
-        pod.metadata.deletion_timestamp = Some(api_time(now));
-        let last = look(&pod, "n", "p", now).unwrap();
-        assert_eq!((last.status.phase.as_deref(), last.again), (Some("Succeeded"), None));
-    }
-}
+mod tests;

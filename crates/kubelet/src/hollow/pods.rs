@@ -8,14 +8,16 @@ use api::core::v1::Pod;
 use base::hash::{HashMap, HashSet};
 use client::meta::revision_of;
 use client::watch::{Step, follow};
-use client::{Api, EventType, Selection, WorkQueue};
+use client::{Api, Selection, WorkQueue};
 use codec::Codec;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 
-use super::Fleet;
+use super::blockers::Blockers;
 use super::heard::Heard;
-use super::pod::{Look, look, reject};
+use super::members::Member;
+use super::pod::{Event, FAILED_MOUNT, Look, look, reject};
+use super::{Fleet, Scope};
 use crate::objects::{api_text, has_reason};
 use crate::pod::{api_status, name, namespace};
 use crate::status_manager::{delete, same, status_patch};
@@ -47,20 +49,31 @@ pub(super) struct Pods {
     done: Mutex<HashMap<u64, Done>>,
     /// The pods that a list in progress has named.
     listed: Mutex<HashSet<u64>>,
+    /// By UID: pods that name a node which is not simulated, but may still be created.
+    unclaimed: Mutex<HashMap<String, Arc<Heard>>>,
     queue: WorkQueue<String>,
 }
 
 impl Pods {
-    pub fn start(fleet: &Arc<Fleet>, tasks: &base::Tasks) {
-        let pods = Self {
-            fleet: fleet.clone(),
-            waiting: Mutex::default(),
-            done: Mutex::default(),
-            listed: Mutex::default(),
-            queue: WorkQueue::new(),
-        };
-        let (pods, group) = (Arc::new(pods), tasks.clone());
-        tasks.spawn_restarting("hollow-pod-watch", move || pods.clone().follow(group.clone()));
+    pub fn new(fleet: &Arc<Fleet>) -> Arc<Self> {
+        let (waiting, done, listed, unclaimed) = Default::default();
+        Arc::new(Self { fleet: fleet.clone(), waiting, done, listed, unclaimed, queue: WorkQueue::new() })
+    }
+
+    pub fn start(self: Arc<Self>, tasks: &base::Tasks) {
+        let group = tasks.clone();
+        tasks.spawn_restarting("hollow-pod-watch", move || self.clone().follow(group.clone()));
+    }
+
+    /// Starts the pods that were bound to `node` before it became a member.
+    pub fn claim(&self, node: &Member) {
+        for (uid, pod) in self.unclaimed.lock().extract_if(|_, pod| pod.node == node.name) {
+            self.account(node, &pod);
+            // A list may be in progress.
+            self.listed.lock().insert(hash(&pod));
+            self.waiting.lock().insert(uid.clone(), pod);
+            self.queue.add(uid);
+        }
     }
 
     async fn follow(self: Arc<Self>, tasks: base::Tasks) {
@@ -84,10 +97,16 @@ impl Pods {
 
     fn step(&self, step: Step<Heard>) {
         let is_listed = matches!(step, Step::Listed(_));
+        // Held throughout, so that `claim` neither misses a pod nor brings back an older state.
+        let mut unclaimed = self.unclaimed.lock();
         match step {
             Step::Listed(pod) | Step::Applied(pod) => {
-                let Some(node) = self.fleet.number(&pod.node) else { return };
-                self.account(node, &pod);
+                let Some(node) = self.fleet.members.named(&pod.node) else {
+                    unclaimed.extend((self.fleet.scope == Scope::Cluster).then(|| (pod.uid().to_owned(), pod)));
+                    return;
+                };
+                unclaimed.remove(pod.uid());
+                self.account(&node, &pod);
                 if is_listed {
                     self.listed.lock().insert(hash(&pod));
                 }
@@ -107,12 +126,16 @@ impl Pods {
                 }
             }
             Step::Deleted(pod) => {
-                let Some(node) = self.fleet.number(&pod.node) else { return };
+                unclaimed.remove(pod.uid());
+                let Some(node) = self.fleet.members.named(&pod.node) else { return };
                 self.waiting.lock().remove(pod.uid());
-                self.fleet.allocations[node as usize].lock().release(hash(&pod));
+                node.allocations.lock().release(hash(&pod));
                 self.done.lock().remove(&hash(&pod));
             }
-            Step::Listing => self.listed.lock().clear(),
+            Step::Listing => {
+                self.listed.lock().clear();
+                unclaimed.clear();
+            }
             Step::Complete => self.finish_list(),
             Step::Seen(_) => {}
         }
@@ -123,13 +146,13 @@ impl Pods {
         let (listed, mut waiting) = (std::mem::take(&mut *self.listed.lock()), self.waiting.lock());
         waiting.retain(|_, pod| listed.contains(&hash(pod)));
         self.done.lock().retain(|id, _| listed.contains(id));
-        self.fleet.allocations.iter().for_each(|node| node.lock().retain(|id| listed.contains(&id)));
+        self.fleet.members.all().iter().for_each(|node| node.allocations.lock().retain(|id| listed.contains(&id)));
         waiting.keys().for_each(|uid| self.queue.add(uid.clone()));
     }
 
     /// Runs in watch order, so that a pod's resources are free before its successor is admitted.
-    fn account(&self, node: u32, heard: &Heard) {
-        let (id, mut allocations) = (hash(heard), self.fleet.allocations[node as usize].lock());
+    fn account(&self, node: &Member, heard: &Heard) {
+        let (id, mut allocations) = (hash(heard), node.allocations.lock());
         if heard.is_finished {
             allocations.release(id);
         } else if let Some(address) = heard.address.filter(|address| allocations.address(id) != Some(*address))
@@ -139,8 +162,8 @@ impl Pods {
         }
     }
 
-    fn admit_and_look(&self, node: u32, heard: &Heard, pod: &Pod) -> Option<Look> {
-        let (id, mut allocations) = (hash(heard), self.fleet.allocations[node as usize].lock());
+    fn admit_and_look(&self, node: &Member, heard: &Heard, pod: &Pod, blockers: &Blockers) -> Option<Look> {
+        let (id, mut allocations) = (hash(heard), node.allocations.lock());
         let address = match heard.address {
             address if heard.is_finished || pod.metadata.deletion_timestamp.is_some() => Ok(address),
             Some(address) => {
@@ -148,16 +171,16 @@ impl Pods {
                 allocations.insert(id, pod, address);
                 Ok(Some(address))
             }
-            None => allocations.admit(node, id, pod).map(Some),
+            None => allocations.admit(node.subnet, id, pod).map(Some),
         };
         if heard.is_finished {
             allocations.release(id);
         }
         drop(allocations);
-        let (node_ip, now) = (self.fleet.address(node), base::clock::now());
+        let (node_ip, now) = (&node.address, base::clock::now());
         match address {
-            Ok(address) => look(pod, &node_ip, &address.map(|address| address.to_string()).unwrap_or_default(), now),
-            Err(verdict) => Some(reject(pod, &verdict, &node_ip, now)),
+            Ok(address) => look(pod, node_ip, &address.map(|address| address.to_string()).unwrap_or_default(), blockers, now),
+            Err(verdict) => Some(reject(pod, &verdict, node_ip, now)),
         }
     }
 
@@ -184,8 +207,8 @@ impl Pods {
 
     async fn settle(&self, heard: &Arc<Heard>) -> Result<(), kube::Error> {
         // The watch often brings a write of ours before its answer does.
-        let node = self.fleet.number(&heard.node).filter(|_| !self.done(heard).is_some_and(|done| done.rests));
-        let settled = match node {
+        let node = self.fleet.members.named(&heard.node).filter(|_| !self.done(heard).is_some_and(|done| done.rests));
+        let settled = match &node {
             Some(node) => self.carry_on(node, heard).await?,
             None => None,
         };
@@ -193,7 +216,7 @@ impl Pods {
         // One that is gone meanwhile is not there any more.
         let Some(known) = waiting.get_mut(heard.uid()) else {
             if let Some(node) = node {
-                self.fleet.allocations[node as usize].lock().release(hash(heard));
+                node.allocations.lock().release(hash(heard));
             }
             return Ok(());
         };
@@ -214,17 +237,24 @@ impl Pods {
     }
 
     /// Looks at a pod and writes what has become of it. `None`: it is gone or has changed.
-    async fn carry_on(&self, node: u32, heard: &Arc<Heard>) -> Result<Option<Settled>, kube::Error> {
+    async fn carry_on(&self, node: &Member, heard: &Arc<Heard>) -> Result<Option<Settled>, kube::Error> {
         let mut pod = heard.pod().map_err(kube::Error::SerdeError)?;
-        let found = self.admit_and_look(node, heard, &pod);
-        let mut again = found.as_ref().and_then(|look| look.again).map(|delay| (delay, heard.clone()));
-        if let Some(look) = found.filter(|look| !same(api_status(&pod), &look.status)) {
-            let Some(written) = self.write(&pod, &look).await? else { return Ok(None) };
-            let mut about = client::object_ref(&pod);
-            for (reason, note, field) in look.events {
-                about.field_path = Some(field);
-                self.fleet.recorder.event(&about, EventType::Normal, reason, "", note);
+        let mut found = self.admit_and_look(node, heard, &pod, &Blockers::default());
+        // As on a real node, a running container does not notice that its Secret is deleted.
+        if found.as_ref().is_some_and(Look::starts_container) {
+            let blockers = Blockers::find(&self.fleet.client, &pod).await;
+            if !blockers.is_empty() {
+                found = self.admit_and_look(node, heard, &pod, &blockers);
             }
+        }
+        let mut again = found.as_ref().and_then(|look| look.again).map(|delay| (delay, heard.clone()));
+        // A volume that fails does not change the status.
+        if let Some(look) = found.take_if(|look| same(api_status(&pod), &look.status)) {
+            self.record(&pod, look.events.into_iter().filter(|event| event.reason == FAILED_MOUNT).collect());
+        }
+        if let Some(look) = found {
+            let Some(written) = self.write(&pod, &look).await? else { return Ok(None) };
+            self.record(&pod, look.events);
             (pod.status, pod.metadata.resource_version) = (Some(look.status), Some(written.to_string()));
             if let Some((_, newest)) = &mut again {
                 *newest = Arc::new(Heard::decode(&pod.encode()).map_err(kube::Error::SerdeError)?);
@@ -234,6 +264,14 @@ impl Pods {
             delete(&self.fleet.client, &pod).await?;
         }
         Ok(Some(Settled { revision: revision_of(&pod.metadata), again }))
+    }
+
+    fn record(&self, pod: &Pod, events: Vec<Event>) {
+        let mut about = client::object_ref(pod);
+        for event in events {
+            about.field_path = event.field;
+            self.fleet.recorder.event(&about, event.type_, event.reason, "", event.message);
+        }
     }
 
     /// Gives the pod's revision, unless it is gone or has changed.
@@ -265,17 +303,7 @@ mod tests {
     async fn a_relist_queues_a_pod_that_has_yet_to_finish() {
         let flags = Options::augment_args(clap::Command::new("hollow")).get_matches_from(["hollow", "--nodes=1"]);
         let client = client::script::Script::new([]).client();
-        let fleet = Arc::new(Fleet {
-            options: Options::from_arg_matches(&flags).unwrap(),
-            adopted: Vec::new(),
-            labels: Default::default(),
-            taints: Vec::new(),
-            recorder: client::Recorder::new(client.clone(), "kubelet", ""),
-            client,
-            system_info: Default::default(),
-            allocations: vec![Mutex::default()],
-        });
-        let pods = Pods { fleet, waiting: Mutex::default(), done: Mutex::default(), listed: Mutex::default(), queue: WorkQueue::new() };
+        let pods = Pods::new(&Fleet::new(Options::from_arg_matches(&flags).unwrap(), Scope::Group, &[], client).unwrap());
         let pod = Heard::decode(br#"{"metadata":{"uid":"u","resourceVersion":"5"},"spec":{"nodeName":"hollow-0"}}"#).unwrap();
         pods.done.lock().insert(hash(&pod), Done { revision: 5, rests: false });
         [Step::Listing, Step::Listed(Arc::new(pod)), Step::Complete].into_iter().for_each(|step| pods.step(step));

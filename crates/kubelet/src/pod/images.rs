@@ -76,8 +76,7 @@ impl Images {
     ) -> Result<Present, Failure> {
         let written = container.image.clone().unwrap_or_default();
         let name = with_default_tag(&written).ok_or_else(|| {
-            let text =
-                format!("Failed to apply default image tag {written:?}: couldn't parse image name {written:?}: invalid reference format");
+            let text = invalid_name(&written);
             context.event(pod, Some(field), EventType::Warning, "InspectFailed", text.clone());
             Failure::new("InvalidImageName", text)
         })?;
@@ -172,6 +171,10 @@ impl Images {
 
 fn go_millis(duration: Duration) -> String {
     if duration < Duration::from_secs(1) { format!("{}ms", duration.as_millis()) } else { format!("{:.3}s", duration.as_secs_f64()) }
+}
+
+pub fn invalid_name(name: &str) -> String {
+    format!("Failed to apply default image tag {name:?}: couldn't parse image name {name:?}: invalid reference format")
 }
 
 /// The name with `:latest` where it has neither tag nor digest; `None` when it is no image name

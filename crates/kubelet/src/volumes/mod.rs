@@ -181,7 +181,7 @@ fn uses(pod: &Pod, volume: &str) -> (bool, bool) {
 }
 
 /// Charts often leave a volume in whose mount is switched off, and whose Secret is not there.
-fn is_used(pod: &Pod, volume: &str) -> bool {
+pub fn is_used(pod: &Pod, volume: &str) -> bool {
     let ephemeral = crate::pod::ephemeral_containers(pod);
     crate::pod::init_containers(pod).iter().chain(crate::pod::regular_containers(pod)).chain(&ephemeral).any(|container| {
         container.volume_mounts.iter().flatten().any(|mount| mount.name == volume)

@@ -22,12 +22,12 @@ fn mode(given: Option<i32>) -> u32 {
     given.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(DEFAULT_MODE)
 }
 
-fn config_map_data(map: ConfigMap) -> BTreeMap<String, Vec<u8>> {
+pub fn config_map_data(map: ConfigMap) -> BTreeMap<String, Vec<u8>> {
     let text = map.data.unwrap_or_default().into_iter().map(|(key, value)| (key, value.into_bytes()));
     text.chain(map.binary_data.unwrap_or_default().into_iter().map(|(key, value)| (key, value.0))).collect()
 }
 
-fn secret_data(secret: Secret) -> BTreeMap<String, Vec<u8>> {
+pub fn secret_data(secret: Secret) -> BTreeMap<String, Vec<u8>> {
     secret.data.unwrap_or_default().into_iter().map(|(key, value)| (key, value.0)).collect()
 }
 
