@@ -9,6 +9,8 @@ BINARY = $(or $(PREBUILT),target/$(if $(TARGET),$(TARGET)/)$(if $(filter dev,$(P
 PREFIX ?= /usr/local
 DIST = target/dist
 FORMATS = tarball deb rpm image
+# The oldest glibc that packages run on: that of RHEL 8 and Debian 10.
+GLIBC = 2.28
 ARM64 := aarch64-unknown-linux-gnu
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo)
 UP_FLAGS ?=
@@ -60,7 +62,7 @@ status:
 	@$(SUDO) $(INSTALLED) status
 
 ifeq ($(TARGET),$(ARM64))
-export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER ?= aarch64-linux-gnu-gcc
+build: export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER ?= aarch64-linux-gnu-gcc
 endif
 build:
 ifeq ($(PREBUILT),)
@@ -76,14 +78,24 @@ uninstall:
 	@sudo=$(SUDO_IF_NEEDED); cd "$(ROOT)" && $$sudo rm -rf bin/oxikube bin/kubectl-why share/doc/oxikube share/man/man1/oxikube.1.gz share/man/man1/oxikube-*.1.gz \
 	  share/bash-completion/completions/oxikube share/zsh/site-functions/_oxikube share/fish/vendor_completions.d/oxikube.fish
 
-dist arm64-test: PROFILE = optimized
-dist: build
-	@scripts/deps $(filter deb rpm image,$(FORMATS))
+# The binary for packages, linked against GLIBC and not the build host's.
+.PHONY: portable
+portable dist arm64-test: PROFILE = optimized
+portable dist: TARGET = $(shell uname -m)-unknown-linux-gnu
+portable:
+ifeq ($(PREBUILT),)
+	@scripts/deps build zig $(if $(filter $(ARM64),$(TARGET)),arm64)
+	scripts/zigbuild --profile $(PROFILE) --package oxikube --target $(TARGET).$(GLIBC)
+endif
+
+dist: portable
+	@scripts/deps dist $(filter deb rpm image,$(FORMATS))
+	scripts/glibc-version "$(BINARY)" $(GLIBC)
 	scripts/dist "$(BINARY)" "$(DIST)" $(FORMATS)
 
 arm64-test: TARGET = $(ARM64)
 arm64-test:
-	@$(MAKE) build TARGET=$(TARGET) PROFILE=$(PROFILE)
+	@$(MAKE) portable TARGET=$(TARGET) PROFILE=$(PROFILE)
 	@scripts/deps arm64
 	scripts/arm64-test "$(BINARY)"
 

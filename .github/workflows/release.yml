@@ -12,7 +12,6 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     container:
-      # Debian 12 has the oldest supported glibc.
       image: rust:1-bookworm
       # The tests create namespaces.
       options: --privileged
@@ -23,7 +22,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make dist
       - name: Check that the tag is the version
-        run: test "$(target/optimized/oxikube --version)" = "oxikube ${GITHUB_REF_NAME#v}"
+        run: test "$(target/x86_64-unknown-linux-gnu/optimized/oxikube --version)" = "oxikube ${GITHUB_REF_NAME#v}"
       - run: rustup target add aarch64-unknown-linux-gnu
       - run: make dist TARGET=aarch64-unknown-linux-gnu
       - run: make arm64-test

@@ -33,15 +33,10 @@ fn git(arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Links a smaller binary: relocations are packed (glibc 2.36, Debian 12's, reads them), and functions of equal code are one where the toolchain's linker
-/// is LLVM's, which is so on this target (Rust 1.90).
+/// Folds identical functions where the linker is Rust's own LLD. Relocations are not packed, because that needs glibc 2.36.
 fn linker_flags() {
-    let target = std::env::var("TARGET").expect("cargo sets TARGET");
-    if std::env::var("PROFILE").as_deref() != Ok("release") || !target.ends_with("linux-gnu") {
-        return;
-    }
-    println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
-    if target == "x86_64-unknown-linux-gnu" {
+    let is = |name, value| std::env::var(name).as_deref() == Ok(value);
+    if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") && std::env::var_os("RUSTC_LINKER").is_none() {
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
     }
 }

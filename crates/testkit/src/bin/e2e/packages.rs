@@ -21,7 +21,10 @@ pub fn run(binary: &Path) -> Result<()> {
     output(Command::new("strip").arg("-o").arg(root.join("oxikube")).arg(binary))?;
     version(binary)?;
     make_install(root)?;
-    make(root, r#"dist DIST="$PWD/dist" COMPRESSION=1 FORMATS="tarball deb rpm""#)?;
+    // The binary under test is linked against this host's glibc.
+    let dist = r#"dist DIST="$PWD/dist" COMPRESSION=1 FORMATS="tarball deb rpm""#;
+    fails_with(make(root, &format!("{dist} GLIBC=2.9")), "but packages must run on 2.9")?;
+    make(root, &format!("{dist} GLIBC=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)"))?;
     system_packages(root)?;
     install_script(root)
 }
