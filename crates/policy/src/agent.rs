@@ -51,6 +51,11 @@ pub fn cleanup(net: &dyn Net, folder: &Path) -> Result<(), host::Error> {
     net.nft(&[Family::Ip, Family::Ip6].map(|family| removal(family, TABLE)).concat())
 }
 
+/// Tries the rules without applying them. If the host cannot load them, the agent would hold back every pod.
+pub fn check(net: &dyn Net) -> Result<(), host::Error> {
+    net.run("nft", &["--check", &host::ruleset::transaction(None, &crate::Cluster::default().ruleset())]).map(drop)
+}
+
 impl Agent {
     /// `folder`: where the network plugin records pods' addresses. From here on new pods wait for `run`.
     pub fn new(node: &str, client: Client, net: Arc<dyn Net>, folder: &Path, tasks: &Tasks) -> Result<Self, gate::Error> {

@@ -23,7 +23,7 @@ mod tests;
 pub mod wide;
 mod writer;
 
-pub use agent::{Agent, cleanup};
+pub use agent::{Agent, check, cleanup};
 pub use cluster::Cluster;
 pub use judge::{Denial, DeniedBy};
 pub use writer::Writer;

@@ -174,7 +174,7 @@ impl<'a> Compiler<'a> {
         let (ip, end, direction_name) = (self.family.as_str(), end(direction), direction.as_str());
         let mut rules: Vec<String> = [
             // Requests of a running `ping` belong to one connection, which nobody could cut.
-            "ct state established meta l4proto != { icmp, ipv6-icmp } accept",
+            "ct state established meta l4proto != { icmp, icmpv6 } accept",
             "ct state related accept",
             "ct direction reply accept",
         ]

@@ -22,6 +22,7 @@ pub mod external_runtime;
 pub mod fingerprints;
 pub mod ha_request;
 pub mod hints;
+mod host_files;
 pub mod join;
 pub mod labels;
 pub mod managed_runtime;

@@ -47,6 +47,8 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
     });
     // The daemon itself falls back to the last configuration that worked.
     results.extend((mode != Mode::Foreground).then(|| crate::managed_runtime::check(node)));
+    // At boot, resolv.conf may appear later.
+    results.extend((mode != Mode::Foreground).then(|| crate::host_files::check(node)));
     let held = running.map(ports).unwrap_or_default();
     results.extend(
         ports(node).into_iter().filter(|(port, _)| held.iter().all(|(own, _)| own != port)).map(|(port, flag)| port_free(port, flag)),

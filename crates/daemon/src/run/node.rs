@@ -74,6 +74,8 @@ impl Agents {
 
     async fn policy(self: Arc<Self>, tasks: Tasks) -> Result<()> {
         let (net, state) = (Arc::new(host::LinuxNet::here()?), self.node.layout.cni_state());
+        policy::check(&*net)
+            .context("nftables on this host cannot enforce network policies. To run without them: --disable network-policy")?;
         let agent = policy::Agent::new(self.node.name(), self.client(Part::Network), net, &state, &tasks)?;
         tasks.spawn_critical("network policies", agent.run());
         Ok(())

@@ -187,7 +187,13 @@ fn listed(net: &dyn Net) -> Result<Vec<Element>, Error> {
 fn concat(value: &Value) -> Option<String> {
     let value = value.get("elem").and_then(|elem| elem.get("val")).unwrap_or(value);
     let parts = value.get("concat")?.as_array()?;
-    let parts: Vec<String> = parts.iter().map(|p| p.as_str().map_or_else(|| p.to_string(), str::to_owned)).collect();
+    let mut parts: Vec<String> = parts.iter().map(|p| p.as_str().map_or_else(|| p.to_string(), str::to_owned)).collect();
+    // Without /etc/protocols, nft lists a protocol by its number.
+    if let [.., protocol, _port] = &mut parts[..]
+        && let Some((_, name)) = [("6", "tcp"), ("17", "udp"), ("132", "sctp")].into_iter().find(|(number, _)| protocol == number)
+    {
+        *protocol = name.into();
+    }
     Some(parts.join(" . "))
 }
 
@@ -240,6 +246,12 @@ table inet {TABLE} {{
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listed_protocols_have_names() {
+        assert_eq!(concat(&serde_json::json!({"concat": ["192.0.2.1", 17, 6]})).unwrap(), "192.0.2.1 . udp . 6");
+        assert_eq!(concat(&serde_json::json!({"concat": ["10.244.0.2", 17]})).unwrap(), "10.244.0.2 . 17");
+    }
 
     #[test]
     fn elements_of_mappings() {
