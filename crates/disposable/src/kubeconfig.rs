@@ -34,7 +34,7 @@ impl Destination {
             ensure!(!is_node_file(&path), Error::NodeKubeconfig(path));
             return Ok(Self { path, shadowed_by: None });
         }
-        let variable = std::env::var_os("KUBECONFIG").unwrap_or_default();
+        let variable = crate::sudo::kubeconfig_variable();
         let listed: Vec<PathBuf> = std::env::split_paths(&variable).filter_map(|path| std::path::absolute(path).ok()).collect();
         let home =
             SUDO_USER.as_ref().map(|user| user.home.clone()).or_else(std::env::home_dir).and_then(|home| std::path::absolute(home).ok());

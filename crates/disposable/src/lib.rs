@@ -26,8 +26,10 @@ mod run;
 mod settings;
 mod simulated;
 mod spec;
+mod sudo;
 mod supervisor;
 mod teardown;
+pub mod tools;
 mod user;
 
 pub use cluster::Cluster;

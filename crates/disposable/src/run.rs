@@ -17,6 +17,8 @@ use crate::create::Attached;
 use crate::progress::report;
 use crate::spec::Spec;
 
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+
 // Exit codes as in a shell.
 const NOT_EXECUTABLE: i32 = 126;
 const NOT_FOUND: i32 = 127;
@@ -28,8 +30,8 @@ pub async fn run(spec: Spec, program: &OsStr, arguments: &[OsString], umask: Mod
     let mut attached = Attached::spawn(&format!("run-{:08x}", rand::random::<u32>()).parse()?, spec, None).await?;
     let outcome = tokio::select! {
         signal = signals.next() => Ok(SIGNALED + signal.as_raw()),
-        ready = attached.ready() => match ready {
-            Ok(()) => execute(command(&attached.cluster, program, umask).args(arguments), &mut signals).await,
+        ready = attached.ready() => match ready.and_then(|()| command(&attached.cluster, program, umask)) {
+            Ok(mut command) => execute(command.args(arguments), &mut signals).await,
             Err(error) => Err(error),
         },
     };
@@ -37,9 +39,14 @@ pub async fn run(spec: Spec, program: &OsStr, arguments: &[OsString], umask: Mod
     outcome
 }
 
-fn command(cluster: &Cluster, program: &OsStr, umask: Mode) -> Command {
+fn command(cluster: &Cluster, program: &OsStr, umask: Mode) -> Result<Command> {
     let mut command = Command::new(program);
     command.env("KUBECONFIG", cluster.kubeconfig()).env("OXIKUBE_CLUSTER", cluster.name.to_string());
+    // Last, so that the host's own kubectl takes precedence.
+    let (tools, mut path) = (cluster.directory.join("bin"), std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()));
+    crate::tools::link(&tools, &["kubectl", "oxikube"])?;
+    path.extend([OsStr::new(":"), tools.as_os_str()]);
+    command.env("PATH", path);
     // SAFETY: umask and prctl are async-signal-safe.
     unsafe {
         command.pre_exec(move || {
@@ -48,7 +55,7 @@ fn command(cluster: &Cluster, program: &OsStr, umask: Mode) -> Command {
             Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
         });
     }
-    command
+    Ok(command)
 }
 
 async fn execute(command: &mut Command, signals: &mut Signals) -> Result<i32> {

@@ -10,7 +10,7 @@ use crate::spec::Spec;
 /// These identify one node, or need the host.
 const MANAGED: &str = "node-name node-ip node-external-ip service container-runtime-endpoint";
 const SIMULATED: &str = "service-cidr pod-network-cidr service-dns-domain apiserver-cert-extra-sans kube-apiserver-arg \
-    kube-controller-manager-arg kube-scheduler-arg KubeSchedulerConfiguration node-label node-taint v wait";
+    kube-controller-manager-arg kube-scheduler-arg KubeSchedulerConfiguration node-label node-taint disable v wait";
 
 pub fn is_in(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|known| known == name)

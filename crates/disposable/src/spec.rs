@@ -24,6 +24,8 @@ pub struct Spec {
     pub config_text: Option<String>,
     /// Where the host serves the API. Port 0 is a free one.
     pub api_address: Option<SocketAddr>,
+    /// Resources of each hollow node, over the defaults.
+    pub capacity: Vec<(String, String)>,
     /// Replaces `oxikube-NAME`.
     pub context: Option<String>,
     /// Keep the files if the cluster fails to start.

@@ -70,7 +70,8 @@ pub struct DnsOptions {
 }
 
 /// The names that the binary may be called by.
-const NAMES: &[&str] = &["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "coredns"];
+const NAMES: &[&str] =
+    &["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "coredns", "setup-envtest"];
 
 /// `kube-apiserver --flag` becomes `oxikube kube-apiserver --flag`.
 pub fn spread_name(mut arguments: Vec<OsString>) -> Vec<OsString> {

@@ -72,6 +72,9 @@ enum Command {
     Config(commands::config::Command),
     /// Serve a web dashboard for the cluster of a kubeconfig
     Dashboard(commands::dashboard::Options),
+    /// Provide the binaries of controller-runtime's envtest, as setup-envtest does
+    #[command(alias = "setup-envtest")]
+    Envtest(commands::envtest::Options),
     /// Work with container images
     Image {
         #[command(subcommand)]
@@ -171,6 +174,7 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::SecretsEncrypt(command) => commands::secrets_encrypt::run(command).await,
         Command::Config(command) => commands::config::run(command),
         Command::Dashboard(options) => commands::dashboard::run(options).await,
+        Command::Envtest(options) => commands::envtest::run(options),
         Command::Image { command } => commands::image::run(command).await,
         Command::Version(options) => {
             commands::version::run(&options);

@@ -1,6 +1,7 @@
 //! A control plane and hollow nodes in this process. The components get the options and permissions that `oxikube up` gives them.
 
 mod copy;
+mod load_balancer;
 mod sandbox;
 
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ use daemon::addons;
 use kube::api::ListParams;
 use kubelet::hollow;
 use node_state::Installation;
-use node_state::config::{Sources, Values};
+use node_state::config::{Addon, Config, Sources, Values};
 use node_state::identity::{Datastore, Identity, Role};
 use serde_json::json;
 use steps::{components, credentials};
@@ -38,6 +39,7 @@ const MAX_PROVISIONERS: usize = 100;
 
 pub async fn start(cluster: &Cluster, spec: &Spec, mut values: Values, tasks: &Tasks, progress: &Progress) -> Result<Status> {
     let is_copy = matches!(spec.kind, Kind::Copy(_));
+    let has_load_balancer = Config::from_values(&values)?.has(Addon::Servicelb);
     let (is_new, address) = (!cluster.is_formed(), spec.api_address());
     if let Kind::Copy(backup) = &spec.kind {
         sandbox::forbid_connections()?;
@@ -65,7 +67,10 @@ pub async fn start(cluster: &Cluster, spec: &Spec, mut values: Values, tasks: &T
     if is_new && !is_copy {
         crate::defaults::standard_class(&admin, false).await?;
     }
-    let node_count = start_nodes(&server, &admin, &node, if is_new { spec.nodes } else { 0 }, tasks).await?;
+    let node_count = start_nodes(&server, &admin, &node, if is_new { spec.nodes } else { 0 }, spec, tasks).await?;
+    if has_load_balancer {
+        load_balancer::start(admin.clone(), tasks);
+    }
     start_controllers(&server, &node, tasks).await?;
     // The original may have changed the binding that admin.conf relies on.
     let credentials = node.layout.config.join(if is_copy { "super-admin.conf" } else { "admin.conf" });
@@ -105,7 +110,7 @@ pub async fn save(cluster: &Cluster, file: &Path) -> Result<()> {
 }
 
 /// Adds `count` nodes to those that the datastore has, and returns the total.
-async fn start_nodes(server: &ApiServer, admin: &Client, node: &Installation, count: u32, tasks: &Tasks) -> Result<usize> {
+async fn start_nodes(server: &ApiServer, admin: &Client, node: &Installation, count: u32, spec: &Spec, tasks: &Tasks) -> Result<usize> {
     let existing = Api::<Node>::all(admin.clone()).list(&ListParams::default()).await?.items;
     let mut names: BTreeSet<String> = existing.iter().map(ResourceExt::name_any).collect();
     let mut name_prefix = node.name().to_owned();
@@ -116,13 +121,13 @@ async fn start_nodes(server: &ApiServer, admin: &Client, node: &Installation, co
     let (node_labels, register_with_taints) = (node.config.node_label.clone(), node.config.node_taint.clone());
     let defaults = components::parse("hollow", &["nodes=1".into()], "")?;
     hollow::adopt(
-        hollow::Options { nodes: count, name_prefix, node_labels, register_with_taints, ..defaults },
+        hollow::Options { nodes: count, name_prefix, node_labels, register_with_taints, capacity: spec.capacity.clone(), ..defaults },
         &existing,
         admin.clone(),
         tasks,
     )?;
     // A provisioner ignores volumes outside its directory, and so those of a backup.
-    for name in names.iter().take(MAX_PROVISIONERS) {
+    for name in names.iter().take(MAX_PROVISIONERS).filter(|_| node.config.has(Addon::LocalStorage)) {
         controllers::LocalPath::start(Access::InProcess(server.clone()).client(Part::LocalPath, name), name, node.layout.volumes(), tasks);
     }
     Ok(names.len())

@@ -175,6 +175,9 @@ pub struct Options {
     /// Run a control plane with hollow nodes: no containers, and no root
     #[arg(long)]
     simulated: bool,
+    /// Resources of each simulated node, such as cpu=64,nvidia.com/gpu=8
+    #[arg(long, value_name = "NAME=AMOUNT", value_delimiter = ',', value_parser = kubelet::hollow::capacity)]
+    capacity: Vec<(String, String)>,
     /// Start a simulated copy of the cluster in this backup file; the copy cannot open connections
     #[arg(long, value_name = "BACKUP", value_parser = absolute)]
     from: Option<PathBuf>,
@@ -255,6 +258,7 @@ pub fn translate(config: Option<&str>, name: &str, image: &str, wait: Duration) 
 
 impl Options {
     fn spec(self, name: &str) -> Result<Spec> {
+        ensure!(self.capacity.is_empty() || self.simulated || self.from.is_some(), "--capacity needs --simulated or --from");
         let kind = match self.from {
             Some(file) => Kind::Copy(Backup { file, identity: self.identity }),
             None if self.simulated => Kind::Simulated,
@@ -264,6 +268,7 @@ impl Options {
             nodes: self.nodes.unwrap_or(kind.default_nodes()),
             kind,
             config_text: self.config.as_deref().map(read_input).transpose()?,
+            capacity: self.capacity,
             config: self.config,
             api_address: self.api_address,
             ..Spec::default()

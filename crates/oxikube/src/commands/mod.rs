@@ -7,6 +7,7 @@ pub mod completion;
 pub mod config;
 pub mod dashboard;
 pub mod down;
+pub mod envtest;
 pub mod image;
 pub mod kind;
 pub mod leave;

@@ -42,6 +42,7 @@ mod lifecycle;
 mod load;
 mod machines;
 mod manifests;
+mod minimal_root;
 mod mixed;
 mod monitoring;
 mod network;
@@ -122,6 +123,8 @@ const HOST_TESTS: &[HostTest] = &[
     ("mixed::our_node_there", mixed::our_node),
     ("monitoring::prometheus_scrapes_everything", monitoring::run),
     ("older::goes_over_to_this_one", older::run),
+    ("minimal_root::pods_run", minimal_root::run),
+    ("disposable::replaces_kwok_and_envtest", disposable::fidelity::run),
     ("packages::build_and_install", packages::run),
     ("planes::one_of_three_is_killed", planes::run),
     ("topology::nat_vxlan_and_new_addresses", topology::run),

@@ -1,6 +1,7 @@
 //! `oxikube cluster`.
 
 pub mod copy;
+pub mod fidelity;
 pub mod kind;
 pub mod real;
 pub mod simulated;
