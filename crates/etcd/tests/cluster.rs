@@ -378,3 +378,21 @@ fn a_follower_forwards_writes_while_it_redials_the_leader() {
         assert_eq!(cluster.ctl(&[follower], "--dial-timeout 30s --command-timeout 30s put key value").await, "OK\n");
     });
 }
+
+#[test]
+fn a_write_that_waits_for_a_dead_leader_goes_to_the_next_one() {
+    with_cluster(3, async |mut cluster| {
+        cluster.start_all(&[1, 2, 3]).await;
+        let leader = cluster.wait_ready(&[1, 2, 3]).await;
+        let follower = leader % 3 + 1;
+        cluster.ctl(&[follower], "put key before").await;
+        let logged = cluster.log_text(follower).len();
+        cluster.kill(leader);
+        // A proposal that is already on the wire is lost with its stream, as upstream.
+        let is_closed = |line: &str| line.contains("peer became inactive") && line.contains("appends");
+        until("the follower redials", async || cluster.log_text(follower)[logged..].lines().any(is_closed).then_some(()).ok_or("not yet"))
+            .await;
+        assert_eq!(cluster.ctl(&[follower], "--dial-timeout 30s --command-timeout 30s put key after").await, "OK\n");
+        assert!(cluster.ctl(&[follower], "get key -w json").await.contains(r#""version":2"#));
+    });
+}

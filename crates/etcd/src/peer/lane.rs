@@ -1,5 +1,5 @@
 //! One direction of messages to one member: a connection of its own with one long stream, opened again whenever it breaks. Messages that find it closed or
-//! its queue full are dropped, which Raft tolerates. Only proposals wait for the next stream, because nothing retransmits them.
+//! its queue full are dropped, which Raft tolerates. Only proposals wait for the next stream or the next leader, because nothing retransmits them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const REASON_BYTES: usize = 4096;
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// How long a proposal waits for a stream. Less than the request timeout, so that its client is still waiting.
-const PROPOSAL_WAIT: Duration = Duration::from_secs(3);
+const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
 pub struct Lane {
     /// The path of its stream.
@@ -37,6 +37,7 @@ pub struct Lane {
     open: Mutex<Option<Open>>,
     /// Proposals that wait for the stream, oldest first. Locked before `open`.
     waiting: Mutex<VecDeque<(tokio::time::Instant, Bytes)>>,
+    started_waiting: Notify,
     redial: Notify,
     dropped: Notify,
     traffic: Arc<PeerTraffic>,
@@ -58,7 +59,15 @@ pub struct Ends {
 
 impl Lane {
     pub fn new(path: &'static str, traffic: Arc<PeerTraffic>) -> Arc<Self> {
-        Arc::new(Self { path, open: Mutex::new(None), waiting: Mutex::default(), redial: Notify::new(), dropped: Notify::new(), traffic })
+        Arc::new(Self {
+            path,
+            open: Mutex::new(None),
+            waiting: Mutex::default(),
+            started_waiting: Notify::new(),
+            redial: Notify::new(),
+            dropped: Notify::new(),
+            traffic,
+        })
     }
 
     /// Never blocks.
@@ -81,6 +90,7 @@ impl Lane {
             return self.send(message);
         }
         waiting.push_back((base::clock::monotonic(), message));
+        self.started_waiting.notify_one();
         self.redial();
     }
 
@@ -114,6 +124,21 @@ impl Lane {
 
     pub fn open_for(&self) -> Option<Duration> {
         self.open.lock().as_ref().map(|open| open.since.elapsed())
+    }
+
+    /// Hands waiting proposals back to Raft when `to` is no longer the leader. They were never sent, so they cannot be applied twice.
+    pub async fn reroute_proposals(self: Arc<Self>, engine: Engine, to: u64) {
+        let Some(mut changes) = engine.raft_changes() else { return };
+        loop {
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = self.started_waiting.notified() => {}
+            }
+            if let Some(status) = engine.raft_status().filter(|status| status.leader != to) {
+                let proposals = std::mem::take(&mut *self.waiting());
+                proposals.into_iter().for_each(|(_, proposal)| engine.receive(status.member_id, proposal));
+            }
+        }
     }
 
     /// Keeps the stream open for as long as it is polled.

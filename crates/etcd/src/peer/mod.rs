@@ -219,6 +219,7 @@ impl Peers {
             let ends = Ends { engine: engine.clone(), transport: transport()?, peers: self.clone(), to };
             tasks.spawn("messages to a peer", lane.clone().run(ends));
         }
+        tasks.spawn("proposals for a peer", peer.appends.clone().reroute_proposals(engine.clone(), to));
         tasks.spawn("round trips to a peer", probe::run(peer.transport.clone(), self.traffic.of(to)));
         Ok(peer)
     }
