@@ -1,5 +1,6 @@
 //! Manifests in the add-ons directory are applied, updated and pruned, and bad ones are reported.
 
+use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -7,7 +8,7 @@ use testkit::{Cluster, wait};
 
 use crate::Test;
 
-pub const TESTS: &[Test] = &[("addon_files::are_kept_applied", run)];
+pub const TESTS: &[Test] = &[("addon_files::are_kept_applied", run), ("addon_files::incomplete_ones_delete_nothing", incomplete)];
 
 const MOUSE: &str = "apiVersion: addons.example.com/v1\nkind: Mouse\nmetadata: {name: one, namespace: addons}\n";
 const PREREQUISITES: &str = "
@@ -83,6 +84,54 @@ fn scenario(cluster: &Cluster) -> Result<()> {
     // A removed file's objects stay, and so do namespaces and CRDs.
     ensure!(cluster.jsonpath(&["namespace", "addons"], "{.status.phase}")? == "Active");
     cluster.kubectl(&["-n", "addons", "get", "mice", "one"]).map(drop)
+}
+
+const DATABASE: &str = "---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: addon-db}
+spec:
+  replicas: 0
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}
+  selector: {matchLabels: {app: addon-db}}
+  template: {metadata: {labels: {app: addon-db}}, spec: {containers: [{name: c, image: 'oxikube.io/busybox:1'}]}}
+";
+
+fn incomplete(cluster: &Cluster) -> Result<()> {
+    let result = incomplete_scenario(cluster);
+    std::fs::remove_dir_all(cluster.host.path("config/addons"))?;
+    cluster.kubectl(&["delete", "configmaps", "-l", "test=addons"])?;
+    cluster.kubectl(&["delete", "--ignore-not-found", "statefulset/addon-db"])?;
+    result
+}
+
+fn incomplete_scenario(cluster: &Cluster) -> Result<()> {
+    let head = config_maps(&["head"], "old");
+    write(cluster, "db.yaml", &format!("{head}{}{DATABASE}", config_maps(&["owner", "tail"], "old")))?;
+    wait_status(cluster, &["1 file(s) with 4 object(s)"])?;
+    // As an operator's resource owns a claim, through another object.
+    let owned_by = |name: &str| -> Result<String> {
+        let uid = cluster.jsonpath(&["configmap", name], "{.metadata.uid}")?;
+        Ok(format!("ownerReferences: [{{apiVersion: v1, kind: ConfigMap, name: {name}, uid: {uid}}}]"))
+    };
+    cluster.apply(&format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: between, {}}}", owned_by("owner")?))?;
+    let spec = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}";
+    cluster.apply(&format!("apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: addon, {}}}\n{spec}", owned_by("between")?))?;
+    let survives = |warnings: &[&str], expected: &str| {
+        let warned = wait_status(cluster, warnings);
+        cluster.kubectl(&["get", "statefulset/addon-db", "pvc/addon"])?;
+        warned.and_then(|()| wait_config_maps(cluster, expected))
+    };
+    let mut file = std::fs::File::create(cluster.host.path("config/addons/db.yaml"))?;
+    file.write_all(head.as_bytes())?;
+    // A stalled download. It ends when `wait` closes its input.
+    let mut writer = cluster.host.command("cat").stdin(std::process::Stdio::piped()).stdout(file).spawn()?;
+    let stalled = survives(&["open for writing"], "head=old;owner=old;tail=old;");
+    writer.wait()?;
+    stalled?;
+    survives(&["looks truncated"], "head=old;owner=old;tail=old;")?;
+    write(cluster, "db.yaml", &format!("{head}# The rest is removed.\n"))?;
+    survives(&["StatefulSet \"addon-db\" is no longer", "ConfigMap \"owner\" is no longer"], "head=old;owner=old;")
 }
 
 /// Any control plane applies its files, and a stale copy on another does not revert them.

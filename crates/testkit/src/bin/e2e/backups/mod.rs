@@ -1,5 +1,7 @@
 //! Backup and restore of a cluster with a worker: in place, after the loss of the control plane's host, and at another address.
 
+pub mod disks;
+pub mod drill;
 pub mod migration;
 pub mod quorum;
 mod s3;
@@ -146,6 +148,11 @@ fn refusals_change_nothing(plane: &Cluster, worker: &Cluster, file: &str) -> Res
     fails(plane, "recover-quorum", "not an etcd member")?;
     fs::write(&damaged, &bytes[..bytes.len() - 1])?;
     fails(plane, &format!("backup restore {damaged} --force"), "damaged or incomplete")?;
+    let other_key = path(plane, "other-key.yaml");
+    fs::write(&other_key, ENCRYPTION.replace("name: one", "name: two"))?;
+    fails(plane, &format!("backup restore {file} --force --kube-apiserver-arg=encryption-provider-config={other_key}"), "cannot decrypt")?;
+    let _taken = plane.host.listen(7443)?;
+    fails(plane, &format!("backup restore {file} --force --apiserver-bind-port 7443"), "port 7443 is in use")?;
     ensure!(plane.pid()? == pid && !plane.host.path("data/replaced").exists() && !plane.host.path("data/restore.tmp").exists());
     has_secret(plane)
 }
@@ -209,4 +216,12 @@ fn at_another_address(plane: &Cluster, worker: &Cluster, source: &str) -> Result
     let status = command(plane, "status").output()?;
     ensure!(String::from_utf8_lossy(&status.stdout).contains("/scheduled_"), "{status:?}");
     Ok(())
+}
+
+fn status_has(node: &Cluster, expected: &str) -> Result<()> {
+    eventually("the status", || {
+        let status = String::from_utf8(command(node, "status").output()?.stdout)?;
+        ensure!(status.contains(expected), "expected {expected:?} in:\n{status}");
+        Ok(())
+    })
 }

@@ -51,13 +51,19 @@ impl Server {
         Ok(Some(Self { endpoint: format!("https://{address}:8333"), directory: dir }))
     }
 
+    fn untrusted(&self, secret: &str) -> String {
+        let Self { endpoint, directory } = self;
+        format!("--backup-s3-url s3://bucket/a+b --backup-s3-endpoint {endpoint} --backup-s3-credentials-file {directory}/{secret}")
+    }
+
+    /// `secret`: `right` or `wrong`.
+    pub fn flags(&self, secret: &str) -> String {
+        format!("{} --backup-s3-ca-file {}/ca.crt", self.untrusted(secret), self.directory)
+    }
+
     /// Returns the arguments that restore the uploaded backup.
     pub fn check(&self, plane: &Cluster) -> Result<String> {
-        let Self { endpoint, directory } = self;
-        let untrusted = |secret| {
-            format!("--backup-s3-url s3://bucket/a+b --backup-s3-endpoint {endpoint} --backup-s3-credentials-file {directory}/{secret}")
-        };
-        let [flags, wrong] = ["right", "wrong"].map(|secret| format!("{} --backup-s3-ca-file {directory}/ca.crt", untrusted(secret)));
+        let [flags, wrong] = ["right", "wrong"].map(|secret| self.flags(secret));
         let large = path(plane, "config/large");
         std::io::copy(&mut fs::File::open("/dev/urandom")?.take(LARGE_BYTES), &mut fs::File::create(&large)?)?;
         // SeaweedFS creates the bucket at an administrator's first upload.
@@ -66,7 +72,7 @@ impl Server {
         succeeds(plane, &format!("backup list -o json {flags}"), url)?;
         fails(plane, &format!("backup verify {url} {wrong}"), "SignatureDoesNotMatch")?;
         fails(plane, &format!("backup verify {url}.missing {flags}"), "NoSuchKey")?;
-        fails(plane, &format!("backup verify {url} {}", untrusted("right")), "certificate")?;
+        fails(plane, &format!("backup verify {url} {}", self.untrusted("right")), "certificate")?;
         Ok(format!("{url} {flags}"))
     }
 }
