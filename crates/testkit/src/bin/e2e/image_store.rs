@@ -107,6 +107,13 @@ pub fn sharing(binary: &Path) -> Result<()> {
         Ok(())
     })?;
     server.apply(&pod("app", "worker", APP, "Never").to_string())?;
+    let records = ctr(&server, &["images", "ls", &format!("name=={APP}")])?;
+    let digest = records.split_whitespace().find(|word| word.starts_with("sha256:")).context("the image's digest")?;
+    for (name, node, repository) in [("by-digest", "node-1", "example.test/app"), ("by-tag-and-digest", "worker", APP)] {
+        server.apply(&pod(name, node, &format!("{repository}@{digest}"), "Never").to_string())?;
+        server.wait_ready(name, 60)?;
+        server.kubectl(&["delete", "pod", name])?;
+    }
     server.wait_ready("app", 60)?;
     ensure!(server.exec("app", &["/bin/busybox", "cat", "/version"])? == "one");
 

@@ -24,9 +24,12 @@ pub fn run(binary: &Path) -> Result<()> {
     done(node.host.command("sh").args(["-c", overlay]).arg(node.host.folder()))?;
     start_registries(&node)?;
     up(&node, &[])?;
-    image(&node, &["load", "--local", &build(&node, "localhost:5000/team/app:1", "one")?])?;
-    ctr(&node, &["images", "push", "--plain-http", "localhost:5000/team/app:1"])?;
-    image(&node, &["rm", "localhost:5000/team/app:1"])?;
+    // Only a rewrite leads to the second, so its layers are fetched that way too.
+    for (name, version) in [("localhost:5000/team/app:1", "one"), ("localhost:5000/team/other:1", "two")] {
+        image(&node, &["load", "--local", &build(&node, name, version)?])?;
+        ctr(&node, &["images", "push", "--plain-http", name])?;
+        image(&node, &["rm", name])?;
+    }
     start_pods(&node, &[pulling("localhost", "localhost:5000/team/app:1")])?;
     cached_private_images_need_credentials(&node)?;
     let (pause, first) = (ctr(&node, &["images", "ls", "name==oxikube.io/pause:1"])?, containerd_pid(&node)?);
@@ -112,6 +115,8 @@ fn configure(node: &Cluster) -> Result<()> {
         "mirrors:
   secure.test: {{endpoint: ['http://{address}:1', '{address}:5443']}}
   prefix.test: {{endpoint: ['http://{address}:5000/v2/team']}}
+  rewritten.test: {{endpoint: ['http://{address}:1', '{address}:5443'], rewrite: {{'^old/(.*)-image$': 'team/$1'}}}}
+  plain.test: {{endpoint: ['http://{address}:5000'], rewrite: {{'^any-(.*)': 'team/$1'}}}}
   proxied.test: {{endpoint: ['http://only-by-proxy.test']}}
 configs:
   {address}:5443:
@@ -156,6 +161,8 @@ fn every_source_works(node: &Cluster) -> Result<()> {
     let direct = format!("{}:5443/team/app:1", node.host.address());
     let images = [
         "secure.test/team/app:1",
+        "rewritten.test/old/other-image:1",
+        "plain.test/any-app:1",
         "own.test/team/app:1",
         "prefix.test/app:1",
         "proxied.test/team/app:1",
