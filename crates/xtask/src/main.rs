@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
+mod cycles;
 mod facts;
 mod features;
 mod links;

@@ -73,6 +73,7 @@ pub fn run() -> Result<()> {
     let mut faults = Vec::new();
     layers(&metadata, &mut faults);
     crate::features::check(&mut faults)?;
+    crate::cycles::check(&root, &mut faults)?;
     for package in &metadata.packages {
         unused(package, &mut faults)?;
     }
