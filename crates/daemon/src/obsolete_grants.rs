@@ -58,7 +58,7 @@ async fn remove(node: &Installation, admin: &Client) -> Result<()> {
 }
 
 async fn check_isolates(node: &Installation, address: IpAddr) -> Result<()> {
-    let mut config = client::config(&node.layout.admin_conf()).await?;
+    let mut config = client::config(&node.kubeconfig()).await?;
     let server = SocketAddr::new(address, node.config.apiserver_bind_port);
     config.cluster_url = format!("https://{server}").parse()?;
     let review = SubjectAccessReview::decode_value(&json!({ "spec": {

@@ -12,23 +12,13 @@ use serde::{Deserialize, Serialize};
 pub const DATA: &str = "/var/lib/oxikube";
 pub const RUN: &str = "/run/oxikube";
 pub const CONFIG: &str = "/etc/kubernetes";
+pub const KUBECONFIGS: &str = "admin.conf super-admin.conf controller-manager.conf scheduler.conf kubelet.conf kube-proxy.conf";
 
 /// Where kubelets usually have their folder.
 const KUBELET: &str = "/var/lib/kubelet";
 
-/// All that a cluster makes in the folder of its state, and in that of its sockets. Both may have files of others, too.
-const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containerd.toml containerd.log kubectl servers notes guest.json \
-    settings.json settings.good.json settings.shared.json epoch.json identity.json";
-const OF_BACKUPS: &str =
-    "replaced restore.tmp restoring recovery.tar.gz binary.json backups.json backups.lock addons.applied etcd-port.foreign";
-const IN_RUN: &str =
-    "containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid oxikube.sock oxikube.failure oxikube.fault oxikube.take-over";
-/// Further ones in the folder of the sockets. The machine's own containerd has the same in `/run`.
-const OF_RUNTIME: &str = "containerd runc";
-/// Further files in the folder of the state. Only these say that it is a cluster's: other programs use the other names, too.
-const MARKS: &str = "entering oxikube.log member.json cluster.json";
-const ROTATED_LOGS: &str = "oxikube.log.1 oxikube.log.2 oxikube.log.3 containerd.log.1 containerd.log.2 containerd.log.3 \
-    ingress-access.log ingress-access.log.1 ingress-access.log.2 ingress-access.log.3";
+/// The files that identify a data directory. Other programs use the other names too.
+pub(crate) const MARKS: &str = "entering oxikube.log member.json cluster.json oxikube.removing";
 
 /// Those of `names` that are in `folder`, after the drafts that broken-off writes have left of them.
 pub fn present(folder: &Path, names: &str) -> Vec<PathBuf> {
@@ -94,23 +84,6 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// The files and folders below `run` and `data` that are the cluster's, of those that are there. What says that there is a cluster is last.
-    pub fn made(&self) -> Vec<PathBuf> {
-        let mut made = if self.is_run_of_others() { Vec::new() } else { present(&self.run, OF_RUNTIME) };
-        made.extend(present(&self.run, IN_RUN));
-        if self.has_cluster() {
-            made.extend(present(&self.run, "datastore").into_iter().filter(|_| self.datastore_socket().exists()));
-            made.extend(crate::backup_ledger::deletable(self));
-            made.extend(present(&self.data, OF_BACKUPS));
-            made.extend(present(&self.data, IN_DATA));
-            made.extend(present(&self.data, ROTATED_LOGS));
-            made.extend(present(&self.data, MARKS));
-        } else {
-            made.retain(|path| !path.starts_with(&self.data));
-        }
-        made
-    }
-
     /// Whether another containerd has its state in `run`. It has its socket inside of that; ours has it beside.
     pub fn is_run_of_others(&self) -> bool {
         self.run.join("containerd/containerd.sock").exists()
@@ -119,11 +92,6 @@ impl Layout {
     /// Whether a cluster or a node was started here, however far it came.
     pub fn has_cluster(&self) -> bool {
         MARKS.split(' ').any(|name| self.data.join(name).is_file())
-    }
-
-    /// Before a start makes anything, so that `down` knows what it leaves if it fails. In the foreground nothing else makes the log.
-    pub fn claim(&self) -> pki::Result<()> {
-        if self.has_cluster() { Ok(()) } else { pki::files::write(&self.log_file(), b"", 0o600) }
     }
 
     /// All three directories below one root.
@@ -146,10 +114,18 @@ impl Layout {
     /// Keeps two commands from changing the node at the same time. `None` while there is no data directory.
     pub fn lock(&self) -> Result<Option<File>> {
         let Ok(directory) = File::open(&self.data) else { return Ok(None) };
-        if let Err(TryLockError::WouldBlock) = directory.try_lock() {
+        let is_taken = || matches!(directory.try_lock(), Err(TryLockError::WouldBlock));
+        // Outlasts the instant for which `is_locked` holds it.
+        (0..10).take_while(|_| is_taken()).for_each(|_| std::thread::sleep(std::time::Duration::from_millis(50)));
+        if is_taken() {
             bail!("another oxikube command is changing the node in {}. Try again when it has finished", self.data.display());
         }
         Ok(Some(directory))
+    }
+
+    /// Whether a command is changing the node.
+    pub fn is_locked(&self) -> bool {
+        File::open(&self.data).is_ok_and(|directory| matches!(directory.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 
     /// What this node is.
@@ -384,7 +360,31 @@ impl Layout {
         self.config.join("admin.conf")
     }
 
-    /// The node's own credentials.
+    pub fn private_kubeconfigs(&self) -> PathBuf {
+        self.data.join("kubeconfigs.private")
+    }
+
+    /// The administrator's kubeconfig for oxikube's own use. Until this release has started the node, there is only `admin.conf`.
+    pub fn admin_credentials(&self) -> PathBuf {
+        Some(self.private_kubeconfigs().join("admin.conf")).filter(|path| path.exists()).unwrap_or_else(|| self.admin_conf())
+    }
+
+    /// Applied versions of configuration files that have been edited since.
+    pub fn applied_files(&self) -> PathBuf {
+        self.run.join("oxikube.applied")
+    }
+
+    /// Why the daemon fell back to the last configuration that worked.
+    pub fn fallback_file(&self) -> PathBuf {
+        self.run.join("oxikube.fallback")
+    }
+
+    /// Exists while the node's files are being deleted.
+    pub fn removal_marker(&self) -> PathBuf {
+        self.data.join("oxikube.removing")
+    }
+
+    /// A copy of the node's credentials.
     pub fn kubelet_conf(&self) -> PathBuf {
         self.config.join("kubelet.conf")
     }

@@ -4,7 +4,6 @@
 
 pub mod backup_ledger;
 pub mod config;
-pub mod epoch;
 pub mod identity;
 pub mod installation;
 pub mod layout;
@@ -12,8 +11,9 @@ pub mod logs;
 pub mod networking;
 pub mod node_address;
 pub mod notes;
+pub mod ownership;
 pub mod report;
 pub mod servers;
 
-pub use installation::Installation;
+pub use installation::{Installation, epoch};
 pub use layout::Layout;

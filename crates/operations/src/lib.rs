@@ -2,10 +2,10 @@
 
 #![forbid(unsafe_code)]
 
-pub mod down;
+pub mod capabilities;
+mod fallback;
 pub mod install;
 pub mod kubeadm_host;
-pub mod leave;
 pub mod migrate;
 mod observe;
 pub mod plan;
@@ -16,6 +16,7 @@ pub mod rotate_ca;
 pub mod secrets_encrypt;
 pub mod start;
 pub mod status;
+pub mod stop;
 pub mod support_bundle;
 pub mod take_over;
 pub mod token;

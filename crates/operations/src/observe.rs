@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use node_state::layout::Layout;
 use node_state::report::Report;
-use node_state::{Installation, identity};
+use node_state::{Installation, identity, ownership};
 use steps::fingerprints::inputs;
 use steps::{binary, credentials};
 
@@ -29,6 +29,11 @@ pub async fn host(layout: &Layout, desired: Option<&Installation>) -> Result<Hos
         standing: Default::default(),
         peer_address_changed: desired.is_some_and(has_moved),
         restore_interrupted: layout.restore_marker().exists(),
+        removal_interrupted: layout.removal_marker().exists(),
+        neighbor: steps::neighbors::other_run_directory_user(layout),
+        collision: ownership::collision(layout),
+        has_workloads: node_runtime::containerd::was_left(layout) || layout.guest_file().exists() || !ownership::volumes(layout).is_empty(),
+        has_private_credentials: desired.is_some_and(|node| node.private_kubeconfig().exists()),
         binary_changed: steps::backups::automatic::binary_changed(layout),
         serves_snapshots: steps::backups::automatic::is_online(layout),
         process: process(layout, desired).await,
@@ -55,6 +60,11 @@ async fn process(layout: &Layout, desired: Option<&Installation>) -> Option<Proc
     let mut outdated = Vec::new();
     if let (Some(node), Ok(report)) = (desired, Report::fetch(layout).await) {
         outdated = report.outdated(&inputs(node));
+        outdated.extend(layout.fallback_file().exists().then(|| "the configuration that failed at the last start".into()));
+        // As upstream's, the kubelet registers only when it starts.
+        if report.readiness == node_state::report::Readiness::Ready && steps::probe::is_unregistered(node).await {
+            outdated.push("registration of the deleted Node".into());
+        }
         // The cause may have been outside the files, such as a missing CA certificate.
         if outdated.is_empty() && steps::managed_runtime::confirm(node).is_err() {
             outdated.push("containerd configuration".into());

@@ -7,11 +7,7 @@ use anyhow::{Context, Result, ensure};
 use node_state::Installation;
 use steps::components::has_arg;
 
-/// `help` is the output of the `previous` binary's `up --help`. Releases before 0.3.0 read no configuration file.
-pub fn check(node: &Installation, previous: &Path, help: &str) -> Result<()> {
-    if help.contains("config.yaml.d") || !help.contains("--unset") {
-        return Ok(());
-    }
+pub fn check(node: &Installation, previous: &Path) -> Result<()> {
     let shown =
         Command::new(previous).args(["config", "show"]).args(node.layout.flags()).output().context("running the previous binary")?;
     let error = String::from_utf8_lossy(&shown.stderr);

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use node_state::Installation;
 use node_state::installation::{encryption, legacy};
 use node_state::layout::Layout;
@@ -12,10 +12,12 @@ use steps::binary::{exchange, installed_binary};
 use steps::unit::{self, STOP_TIMEOUT};
 use steps::{preflight, say};
 
+use crate::capabilities::{self, Capability};
+use crate::plan::rollback::{Step, plan};
 use crate::secrets_encrypt;
 
 /// Swaps this binary with the previous one and starts that. A second rollback returns to this one.
-pub async fn rollback(layout: &Layout) -> Result<()> {
+pub async fn run(layout: &Layout, dry_run: bool) -> Result<()> {
     preflight::as_root("rollback")?;
     let node = Installation::require(layout)?;
     let _lock = node.layout.lock()?;
@@ -23,34 +25,59 @@ pub async fn rollback(layout: &Layout) -> Result<()> {
     if !previous.exists() {
         bail!("cannot roll back: no previous binary at {}. One is saved when `oxikube up` upgrades a running node", previous.display());
     }
-    let help = Command::new(&previous).args(["up", "--help"]).output().with_context(|| format!("running {}", previous.display()))?;
-    let help = String::from_utf8_lossy(&help.stdout);
-    crate::portability::check(&node, &previous, &help)?;
-    let reads_config = help.contains("--unset");
-    let ignored = if reads_config { Vec::new() } else { legacy::unsupported(&node)? };
-    if !ignored.is_empty() {
-        say!("Warning: the previous version ignores these settings until you upgrade again: {}", ignored.join(", "));
-    }
-    if !help.contains("--secrets-encryption") {
-        secrets_encrypt::prepare_rollback(&node).await;
-        if encryption::is_in_use(&node) && !help.contains("--kube-apiserver-arg") {
-            bail!("cannot roll back: Secrets are encrypted, and the previous version cannot read them");
+    let capabilities = capabilities::of(&previous).context("cannot roll back")?;
+    check(&node, &capabilities)?;
+    for (number, step) in (1..).zip(plan(&capabilities, encryption::is_in_use(&node))?) {
+        match step {
+            _ if dry_run => say!("{number}. {step}"),
+            Step::FreezeKeys => {
+                secrets_encrypt::prepare_rollback(&node).await;
+                // Encryption may have been turned on since the state was last saved.
+                legacy::write(&node)?;
+            }
+            Step::DisableNotify => unit::disable_notify(&node.layout)?,
+            Step::ExchangeBinaries => {
+                exchange(&previous, &own)?;
+                say!("Restored the previous binary to {}.", own.display());
+            }
+            Step::Stop => _ = unit::stop(&node.layout, STOP_TIMEOUT).await?,
+            Step::RemovePrivateKubeconfigs => trash::remove(&node.layout.private_kubeconfigs())?,
+            Step::Start => {
+                let mut start = Command::new(&own);
+                match capabilities.contains(&Capability::StoredSettings) {
+                    true => start.args(node.start_command()),
+                    false => start.arg("up").args(explicit_flags(&node)),
+                };
+                return Err(start.arg0("oxikube").args(node.layout.flags()).exec()).with_context(|| format!("running {}", own.display()));
+            }
         }
-        // Encryption may have been turned on since the state was last saved.
-        legacy::write(&node)?;
     }
-    if !reads_config {
-        unit::disable_notify(&node.layout)?;
+    Ok(())
+}
+
+fn check(node: &Installation, previous: &[Capability]) -> Result<()> {
+    if let Some(data) = steps::neighbors::other_run_directory_user(&node.layout) {
+        return Err(crate::plan::Refusal::OtherNode(data).into());
     }
-    exchange(&previous, &own)?;
-    say!("Restored the previous binary to {}.", own.display());
-    unit::stop(&node.layout, STOP_TIMEOUT).await?;
-    let mut start = Command::new(&own);
-    match reads_config || help.contains("--again") {
-        true => start.args(node.start_command()),
-        false => start.arg("up").args(explicit_flags(&node)),
-    };
-    Err(start.arg0("oxikube").args(node.layout.flags()).exec()).with_context(|| format!("running {}", own.display()))
+    // The previous binary reads the operator's files after this daemon has stopped.
+    let mut edited = node_state::installation::desired_sources(&node.layout, None).context("cannot roll back")?;
+    edited.read_files()?;
+    let mut applied = node.sources.clone();
+    applied.read_reloaded_files()?;
+    let edits = crate::fallback::differences(&edited, &applied)?;
+    ensure!(edits.is_empty(), "cannot roll back with unapplied edits: {}. Undo them, or run `oxikube up` first", edits.join(", "));
+    if !previous.contains(&Capability::PrivateKubeconfigs) {
+        steps::kubeconfigs::check_public(node).context("cannot roll back")?;
+    }
+    if !previous.contains(&Capability::ConfigFile) {
+        let ignored = legacy::unsupported(node)?;
+        if !ignored.is_empty() {
+            say!("Warning: the previous version ignores these settings until you upgrade again: {}", ignored.join(", "));
+        }
+    } else if !previous.contains(&Capability::K3sConfig) {
+        crate::portability::check(node, &node.layout.former_program())?;
+    }
+    Ok(())
 }
 
 /// For the first release, which stored no settings.

@@ -87,7 +87,7 @@ async fn participants(client: &Client, options: &Options) -> Result<Vec<Particip
 async fn connect(layout: &Layout) -> Result<Client> {
     let started = base::clock::monotonic();
     loop {
-        let client = probe::connect(&layout.admin_conf()).await?;
+        let client = probe::connect(&layout.admin_credentials()).await?;
         match probe::readyz(&client).await {
             Ok(_) => return Ok(client),
             Err(error) if started.elapsed() > 2 * REQUEST_TIMEOUT => {
@@ -158,7 +158,7 @@ async fn delete_secret(client: &Client, name: &str) -> Result<()> {
 
 /// Connects anew each time, because `admin.conf` changes with every phase.
 async fn step(layout: &Layout, options: &Options) -> Result<Progress> {
-    let client = probe::connect(&layout.admin_conf()).await?;
+    let client = probe::connect(&layout.admin_credentials()).await?;
     let map = config_maps(&client).get(NAME).await?;
     let rotation = Rotation::decode(&map)?;
     let title = match rotation.phase {

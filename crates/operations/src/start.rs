@@ -1,20 +1,21 @@
-//! `up` and `join`: resolves the configuration, plans, applies the steps, and rolls back a configuration that does not start.
+//! `up` and `join`: resolves the configuration, plans, and applies the steps.
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, ensure};
 use daemon::run;
 use node_state::Installation;
 use node_state::config::{self, Changes, Config, Scope, Sources};
 use node_state::installation::{desired_sources, recorded_layout};
 use node_state::layout::{self, Layout};
+use node_state::report::{Readiness, Report};
 use steps::join::{self, control_plane, discovery, worker};
 use steps::preflight::{self, Mode};
 use steps::unit::{self, STOP_TIMEOUT};
 use steps::{binary, etcd_config, progress, say};
 
-use crate::observe;
 use crate::plan::{self, Intent, Step};
+use crate::{fallback, observe};
 
 pub struct Request {
     /// A run or configuration directory at its default stands for the one that the node was started with.
@@ -37,17 +38,41 @@ pub async fn run(request: &Request) -> Result<Outcome> {
     preflight::as_root(if request.is_join { "join" } else { "up" })?;
     let layout = request.layout.or(recorded_layout(&request.layout)?);
     let _lock = if request.mode == Mode::Background { layout.lock()? } else { None };
-    let outcome = plan_and_apply(request, &layout).await;
+    let outcome = plan_and_apply(request, &layout, Origin::of(request, &layout)).await;
     if let (Err(error), Mode::Foreground) = (&outcome, request.mode) {
+        if let Err(cause) = fallback::at_boot(&layout, &request.changes, request.ignore_file, error) {
+            say!("Warning: cannot fall back to the last configuration that worked: {cause:#}");
+        }
         progress::record_failure(&layout, error);
     }
     outcome
 }
 
-async fn plan_and_apply(request: &Request, layout: &Layout) -> Result<Outcome> {
-    let existing = Installation::load(layout)?;
-    let before = match &existing {
-        Some(node) if request.ignore_file => node.sources.clone(),
+/// Where a start takes its settings from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// The operator's files.
+    Files,
+    /// What the command that is waiting for this daemon has checked and stored.
+    Command,
+    /// What the daemon ran with before it restarted itself.
+    Restart,
+}
+
+impl Origin {
+    fn of(request: &Request, layout: &Layout) -> Self {
+        match request.mode {
+            _ if request.ignore_file => Self::Restart,
+            Mode::Foreground if request.config_file.is_none() && request.changes.set.0.is_empty() && layout.is_locked() => Self::Command,
+            _ => Self::Files,
+        }
+    }
+}
+
+/// The settings without and with this command's flags.
+fn resolve(request: &Request, layout: &Layout, existing: Option<&Installation>, origin: Origin) -> Result<(Sources, Sources)> {
+    let before = match existing {
+        Some(node) if origin != Origin::Files => node.sources.clone(),
         _ => desired_sources(layout, request.config_file.as_deref())?,
     };
     let mut sources = before.clone();
@@ -56,6 +81,17 @@ async fn plan_and_apply(request: &Request, layout: &Layout) -> Result<Outcome> {
     if request.mode != Mode::Foreground {
         steps::managed_runtime::adopt_proxy(&mut sources, &request.changes)?;
     }
+    if origin == Origin::Files || sources.files.is_empty() {
+        sources.read_files()?;
+    } else if origin == Origin::Restart && !layout.fallback_file().exists() {
+        sources.read_reloaded_files()?;
+    }
+    Ok((before, sources))
+}
+
+async fn plan_and_apply(request: &Request, layout: &Layout, origin: Origin) -> Result<Outcome> {
+    let existing = Installation::load(layout)?;
+    let (before, sources) = resolve(request, layout, existing.as_ref(), origin)?;
     let mut values = sources.values()?;
     values.merge(&request.changes.set);
     // Unlike the stored configuration, this one has the join credentials of the command line.
@@ -73,25 +109,35 @@ async fn plan_and_apply(request: &Request, layout: &Layout) -> Result<Outcome> {
     if plan.steps.is_empty() {
         if request.mode == Mode::Background {
             node.save()?;
+            if Report::fetch(layout).await.is_ok_and(|report| report.readiness == Readiness::Ready) {
+                worker::confirm_connected(&node).await?;
+            }
             progress::follow(progress::Process::Running, &node).await?;
-            join::worker::confirm_connected(&node).await?;
         }
         return Ok(Outcome { node, steps: plan.steps });
     }
     let running = existing.as_ref().filter(|_| host.process.is_some());
     let found = check(&mut node, &plan.steps, running, request.mode).await?;
-    let fallback = Fallback { before, running };
+    if origin == Origin::Files {
+        check_edits(&node, request.mode)?;
+    }
+    let mut is_stopped = false;
     for step in plan.steps.iter().filter(|_| request.mode != Mode::DryRun) {
-        match step {
-            Step::Save if request.ignore_file => node.save_state()?,
-            Step::Start => {
-                if request.mode == Mode::Background && !node.config.service && existing.as_ref().is_some_and(|node| node.config.service) {
-                    unit::remove(layout)?;
-                }
-                start(&node, request.mode, &fallback).await?;
+        let applied = match step {
+            Step::Save if origin != Origin::Files => node.save_state(),
+            Step::Start => start(&node, existing.as_ref(), request.mode, origin).await,
+            _ => apply(step, &mut node, &config, found.as_ref()).await,
+        };
+        match applied {
+            Err(error) if request.mode == Mode::Background && (is_stopped || *step == Step::Start) => {
+                return Err(fallback::after_failure(error, &node, before, running).await);
             }
-            _ => apply(step, &mut node, &config, found.as_ref()).await?,
+            applied => applied?,
         }
+        is_stopped |= matches!(step, Step::Stop(_));
+    }
+    if request.mode == Mode::Background {
+        steps::managed_runtime::confirm(&node)?;
     }
     Ok(Outcome { node, steps: plan.steps })
 }
@@ -146,51 +192,29 @@ async fn apply(step: &Step, node: &mut Installation, request: &Config, found: Op
     }
 }
 
-/// What to return to when a start fails.
-struct Fallback<'a> {
-    /// The settings without this command's flags.
-    before: Sources,
-    /// The node that was running when the command began.
-    running: Option<&'a Installation>,
+/// Checks what the operator has changed in files or with flags.
+fn check_edits(node: &Installation, mode: Mode) -> Result<()> {
+    node.unsaved_files().iter().try_for_each(|(path, _)| preflight::writable(path)).context("cannot save the settings")?;
+    if let Some(previous) = node.last_good()?.filter(|_| node.is_etcd_member())
+        && steps::encryption_check::writes_with_new_key(&node.sources, &previous).unwrap_or(false)
+    {
+        const PROBLEM: &str = "the encryption configuration starts with a key that the other control planes may not have yet";
+        // Nobody is there to apply it on the others.
+        ensure!(mode != Mode::Foreground, "{PROBLEM}. Add it in second place first, or apply it with `oxikube up`");
+        say!("Warning: {PROBLEM}. They cannot read what this one writes until you run `oxikube up` on each.");
+    }
+    Ok(())
 }
 
-async fn start(node: &Installation, mode: Mode, fallback: &Fallback<'_>) -> Result<()> {
+async fn start(node: &Installation, existing: Option<&Installation>, mode: Mode, origin: Origin) -> Result<()> {
+    if origin != Origin::Restart {
+        layout::remove(&node.layout.fallback_file())?;
+    }
     if mode == Mode::Foreground {
         return run::daemon(node.clone()).await;
     }
-    let Err(failure) = progress::start(node).await else { return steps::managed_runtime::confirm(node) };
-    // After a cold start, a timeout says nothing about the configuration: the node may be waiting for quorum.
-    if matches!(failure, progress::Failure::Timeout { .. }) && fallback.running.is_none() {
-        bail!("{failure}. It keeps trying in the background: see `oxikube status`, or stop it with `oxikube down`");
-    }
-    let known_good = node.last_good()?.or_else(|| fallback.running.map(|node| node.sources.clone()));
-    let previous = known_good.unwrap_or_else(|| fallback.before.clone());
-    let changes = node.config.changed_from(&previous.config()?);
-    // A node that has just joined has no earlier configuration that could work.
-    if changes.is_empty() || (node.identity.joined.is_some() && previous.inherited.0.is_empty() && fallback.running.is_none()) {
-        return Err(failure.into());
-    }
-    say!("Rolling back: {}.", changes.join(", "));
-    Err(match roll_back(node, previous, fallback.running).await {
-        Ok(rejected) => anyhow!("{failure}\nThe configuration was rolled back. The rejected one is in {}", rejected.display()),
-        Err(error) => anyhow!("{failure}\nRolling back failed too: {error:#}"),
-    })
-}
-
-/// Returns the path of the rejected configuration.
-async fn roll_back(node: &Installation, previous: Sources, running: Option<&Installation>) -> Result<PathBuf> {
-    unit::stop(&node.layout, STOP_TIMEOUT).await?;
-    let rejected = node.layout.rejected_config_file();
-    layout::write_private(&rejected, node.sources.text.as_bytes())?;
-    // Loaded again, because the failed daemon may have updated the identity.
-    let mut restored = Installation::require(&node.layout)?.with_sources(previous)?;
-    restored.identity.node_name = running.unwrap_or(node).name().to_owned();
-    restored.save()?;
-    if node.config.service && !restored.config.service {
+    if !node.config.service && existing.is_some_and(|node| node.config.service) {
         unit::remove(&node.layout)?;
     }
-    if running.is_some() {
-        progress::start(&restored).await?;
-    }
-    Ok(rejected)
+    Ok(progress::start(node).await?)
 }

@@ -18,7 +18,7 @@ pub async fn control_plane_flags(node: &Installation) -> Result<String> {
     ensure!(node.layout.pki().join("ca.key").exists(), "the CA's private key is not on this node");
     ha_request::check(node)?;
     credentials::ensure_shared(node)?;
-    let client = probe::connect(&node.layout.admin_conf()).await?;
+    let client = probe::connect(&node.kubeconfig()).await?;
     ensure!(
         !steps::ca_rotation::is_in_progress(&client).await?,
         "a CA rotation is in progress. Finish it first: oxikube certificate rotate-ca"
@@ -31,7 +31,7 @@ pub async fn control_plane_flags(node: &Installation) -> Result<String> {
 
 pub async fn join_command(node: &Installation, lifetime: Duration) -> Result<String> {
     ensure!(node.is_control_plane(), "this node is a worker. Run `oxikube token` on a control plane");
-    let client = probe::connect(&node.layout.admin_conf()).await?;
+    let client = probe::connect(&node.kubeconfig()).await?;
     let token = Token::random();
     let description = "Created by oxikube for joining nodes.".into();
     let mut wanted = BootstrapToken { token: token.to_string(), description, ttl: Some(Span(lifetime)), ..BootstrapToken::default() };

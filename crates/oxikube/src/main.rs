@@ -46,7 +46,7 @@ enum Command {
     #[command(subcommand)]
     Certificate(commands::certificate::Command),
     /// Return to the binary that ran before the last upgrade
-    Rollback(commands::Directories),
+    Rollback(commands::rollback::Options),
     /// Stop this node and its pods, and clean up the host
     Down(commands::down::Options),
     /// Check this node and its cluster; exits with 1 if a check fails
@@ -162,7 +162,7 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::Kind(options) => commands::kind::run(*options).await,
         Command::Certificate(command) => commands::certificate::run(command).await,
         Command::Token(options) => commands::token::run(options).await,
-        Command::Rollback(directories) => operations::rollback::rollback(&directories.layout()).await,
+        Command::Rollback(options) => commands::rollback::run(options).await,
         Command::Down(options) => commands::down::run(options).await,
         Command::Status(options) => commands::status::run(options).await,
         Command::Why(options) => commands::why::run(options).await,

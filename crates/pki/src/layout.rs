@@ -33,6 +33,7 @@ pub struct ClusterNames {
 #[derive(Clone, Debug)]
 pub struct Paths {
     pub root: PathBuf,
+    pub kubeconfigs: PathBuf,
 }
 
 impl Paths {
@@ -44,7 +45,7 @@ impl Paths {
     /// A kubeconfig: `conf("admin")`, `conf("super-admin")`, `conf("controller-manager")`, `conf("scheduler")`, `conf("kubelet")`,
     /// `conf("kube-proxy")`.
     pub fn conf(&self, name: &str) -> PathBuf {
-        self.root.join(format!("{name}.conf"))
+        self.kubeconfigs.join(format!("{name}.conf"))
     }
 }
 
@@ -61,7 +62,12 @@ pub struct Layout {
 
 /// Makes what is missing below `root` (`/etc/kubernetes`), renews leaf certificates that expire soon or lack a name, keeps the rest.
 pub fn ensure(root: &Path, names: &ClusterNames, now: jiff::Timestamp) -> Result<Layout> {
-    let mut work = Work { paths: Paths { root: root.to_owned() }, now, written: Vec::new() };
+    ensure_at(Paths { root: root.to_owned(), kubeconfigs: root.to_owned() }, names, now)
+}
+
+/// Like [`ensure`], with the kubeconfigs in a directory of their own.
+pub fn ensure_at(paths: Paths, names: &ClusterNames, now: jiff::Timestamp) -> Result<Layout> {
+    let mut work = Work { paths, now, written: Vec::new() };
     let (ca_pem, ca) = work.authority("ca", "kubernetes")?;
     let (front_pem, front) = work.authority("front-proxy-ca", "front-proxy-ca")?;
     let admins = Some("kubeadm:cluster-admins");
@@ -87,7 +93,7 @@ pub fn ensure(root: &Path, names: &ClusterNames, now: jiff::Timestamp) -> Result
 
 /// What members of the cluster's store need beside that, below `pki/etcd`, and the API server as their client.
 pub fn ensure_etcd(root: &Path, names: &ClusterNames, now: jiff::Timestamp) -> Result<Vec<PathBuf>> {
-    let mut work = Work { paths: Paths { root: root.to_owned() }, now, written: Vec::new() };
+    let mut work = Work { paths: Paths { root: root.to_owned(), kubeconfigs: root.to_owned() }, now, written: Vec::new() };
     let (pem, ca) = work.authority("etcd/ca", "etcd-ca")?;
     let mut addresses = names.addresses.clone();
     addresses.extend([IpAddr::from([127, 0, 0, 1]), std::net::Ipv6Addr::LOCALHOST.into()]);

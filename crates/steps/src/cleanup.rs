@@ -7,7 +7,7 @@ use kubeadm::unmount_below;
 use node_state::layout::Layout;
 
 /// Removes everything; an error lists what stayed and why.
-pub fn host(layout: &Layout) -> Result<()> {
+pub fn host(layout: &Layout, owns_network: bool) -> Result<()> {
     let mut faults = Vec::new();
     let mut note = |what: &str, result: Result<()>| {
         if let Err(error) = result {
@@ -16,6 +16,7 @@ pub fn host(layout: &Layout) -> Result<()> {
     };
     note("mounts", unmount(layout));
     match ::host::LinuxNet::here() {
+        Ok(_) if !owns_network => {}
         Ok(net) => {
             let place = network::agent::Options {
                 node_name: String::new(),
@@ -40,7 +41,8 @@ pub fn host(layout: &Layout) -> Result<()> {
 
 /// What pods and their runtime have mounted. Disks that somebody has given the cluster stay: without them its next start would find empty folders.
 fn unmount(layout: &Layout) -> Result<()> {
-    layout.made().iter().filter(|path| **path != layout.volumes()).try_for_each(|path| unmount_below(path))
+    let runtime = [layout.kubelet(), layout.data.join("containerd"), layout.run.join("containerd"), layout.run.join("runc")];
+    layout.made().iter().filter(|path| runtime.contains(path)).try_for_each(|path| unmount_below(path))
 }
 
 /// Removes the pods' tree below `cgroup_root`, and that if it is not the root, on cgroup v1 and v2. What is busy belongs to pods of somebody else and stays.

@@ -48,8 +48,11 @@ pub fn ensure(node: &Installation) -> Result<Layout> {
     names.extra_names.extend(former.map(|ip| ip.to_string()));
     let now = base::clock::now();
     crate::ca_rotation::files::commit(layout)?;
-    let mut made = pki::layout::ensure(&layout.config, &names, now).context("certificates")?;
+    crate::kubeconfigs::import_external(layout)?;
+    let paths = pki::layout::Paths { root: layout.config.clone(), kubeconfigs: layout.private_kubeconfigs() };
+    let mut made = pki::layout::ensure_at(paths, &names, now).context("certificates")?;
     if let Some(authority) = &made.ca {
+        crate::kubeconfigs::publish_all(layout);
         crate::ca_rotation::files::append_cross_chain(layout)?;
         let (stem, leaf) = (layout.pki().join("kubelet"), pki::layout::kubelet_leaf(&names.node_name, &names.addresses));
         if pki::layout::ensure_leaf(&stem, &leaf, authority, now).context("the kubelet's certificate")? {

@@ -38,6 +38,7 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
         no_other_cluster(&layout.data, kubeadm::has_node()),
         same_network(node),
         space(&layout.data),
+        writable(&layout.settings_file()),
         node.addresses().and_then(|addresses| settings(node, &addresses)),
     ];
     results.extend((node.config.service && mode != Mode::Foreground).then(unit::check));
@@ -55,9 +56,12 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
     );
     if node.is_control_plane() {
         results.extend([authority_is_valid(layout, now), ranges(&node.config)]);
-        // A rollback cannot restore these files, so a broken one must not stop a working node.
+        // These need the certificates and the datastore of a running node.
         if running.is_some() && results.iter().all(Result::is_ok) {
-            results.push(components::load_apiserver_files(node));
+            results.push(match components::load_apiserver_files(node) {
+                Ok(()) => crate::encryption_check::can_read_running(node).await,
+                failed => failed,
+            });
         }
     }
     results.into_iter().filter_map(Result::err).collect()
@@ -101,7 +105,7 @@ pub fn settings(node: &Installation, addresses: &[std::net::IpAddr]) -> Result<(
         crate::backups::validate(&node.config)?;
         crate::shared_dashboard::custom_certificate(&node.config)?;
         components::controller_manager(node)?;
-        components::scheduler(&node.config)?;
+        components::scheduler(node)?;
         return etcd_config::etcd_options(node).map(drop);
     }
     let mut own = node.config.changed_from(&Config::from_values(&node.sources.inherited)?);
@@ -316,6 +320,17 @@ pub enum Mode {
     /// This process becomes the daemon.
     Foreground,
     DryRun,
+}
+
+/// Whether a file can be created or atomically replaced at `path`.
+pub fn writable(path: &Path) -> Result<()> {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let directory = path.ancestors().skip(1).find(|directory| directory.exists());
+    for existing in directory.into_iter().chain(path.exists().then_some(&*path)) {
+        rustix::fs::access(existing, rustix::fs::Access::WRITE_OK).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    ensure!(!path.exists() || !host::mounts::is_mount_point(&path)?, "cannot replace {}: it is a mount point", path.display());
+    Ok(())
 }
 
 #[cfg(test)]

@@ -108,6 +108,22 @@ pub fn stages(node: &Installation) -> Vec<Stage> {
     stages.into_iter().filter_map(|(stage, is_awaited)| is_awaited.then_some(stage)).collect()
 }
 
+/// Whether the API server responds, and has no Node of this name.
+pub async fn is_unregistered(node: &Installation) -> bool {
+    let get = async { anyhow::Ok(Api::<Node>::all(connect(&node.kubeconfig()).await?).get_opt(node.name()).await?) };
+    matches!(tokio::time::timeout(PATIENCE, get).await, Ok(Ok(None)))
+}
+
+/// Probes one stage of a node that has been running for a while.
+pub async fn still_ready(node: &Installation, stage: Stage) -> Result<()> {
+    let client = connect(&node.kubeconfig()).await?;
+    match stage {
+        Stage::ApiServer => readyz(&client).await.map(drop),
+        Stage::NodeReady => node_ready(&client, node.name(), jiff::Timestamp::UNIX_EPOCH).await,
+        Stage::Dns => dns(&client, &node.config.service_dns_domain).await,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -60,6 +60,11 @@ pub async fn follow(mut process: Process, node: &Installation) -> Result<(), Fai
         loop {
             let reason = match Report::fetch(&node.layout).await.map(|report| report.readiness) {
                 Ok(Readiness::Waiting { stage: current, reason }) if current <= stage => reason,
+                // The report says only how its start went.
+                Ok(_) if matches!(process, Process::Running) => match probe::still_ready(node, stage).await {
+                    Ok(()) => break,
+                    Err(error) => probe::explain(&error),
+                },
                 Ok(_) => break,
                 Err(error) => format!("{error:#}"),
             };

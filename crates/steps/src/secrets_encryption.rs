@@ -20,10 +20,13 @@ pub fn configure(options: &mut apiserver::Options, node: &Installation) -> Resul
 }
 
 /// Since the last successful start.
-fn providers_changed(node: &Installation) -> Result<bool> {
+pub fn providers_changed(node: &Installation) -> Result<bool> {
     let Some(previous) = node.last_good()? else { return Ok(false) };
     let modified = |path: &std::path::Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
     let file = provider_config(&node.config);
+    if let Some((path, applied)) = provider_config(&previous.config()?).and_then(|path| previous.files.get_key_value(path)) {
+        return Ok(file != Some(path) || node.sources.file(path).ok().as_ref() != Some(applied));
+    }
     Ok(file != provider_config(&previous.config()?) || file.and_then(modified) > modified(&node.layout.good_settings_file()))
 }
 

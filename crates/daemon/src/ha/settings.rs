@@ -25,8 +25,19 @@ pub async fn sync(kv: &dyn Kv, node: &Installation, supervisor: &Supervisor) {
 }
 
 pub async fn keep(kv: Arc<dyn Kv>, node: Arc<Installation>, supervisor: Supervisor) {
+    let (mut node, mut seen) = (Installation::clone(&node), node.sources.clone());
+    // After a fallback the API server reads private copies, and so reloads nothing.
+    let reloads = !node.layout.fallback_file().exists();
     loop {
         tokio::time::sleep(SYNC_INTERVAL).await;
+        let mut edited = node.clone();
+        if reloads && edited.sources.read_reloaded_files().is_ok() && edited.sources != seen {
+            seen = edited.sources.clone();
+            match steps::cluster_settings::verify(&edited, &*kv).await {
+                Ok(()) => node = edited,
+                Err(error) => tracing::warn!("an edited file is not shared with the other control planes: {error:#}"),
+            }
+        }
         sync(&*kv, &node, &supervisor).await;
     }
 }

@@ -71,7 +71,7 @@ async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datas
     let is_lost = node.identity.cluster_id.is_some() && datastore.engine.key_count() == 0;
     ensure!(!is_lost, "the datastore is empty, but this node belongs to an existing cluster. Run `oxikube backup restore`");
     if node.is_etcd_member() {
-        cluster_settings::Published::read(&datastore.engine, &node.layout).await?.catch_up(node)?;
+        cluster_settings::Published::read(&datastore.engine, &node.layout).await?.catch_up(node, &datastore.engine).await?;
         credentials::ensure(node)?;
         supervisor.update(|report| report.inputs = fingerprints::inputs(node));
     }
@@ -159,7 +159,7 @@ impl ControlPlane {
     /// Without an election, returns when the scheduler has listed all pods and nodes.
     async fn start_scheduler(&self) -> Result<()> {
         const NAME: &str = "kube-scheduler";
-        let (options, client) = (Arc::new(components::scheduler(&self.node.config)?), client(&self.server, NAME));
+        let (options, client) = (Arc::new(components::scheduler(&self.node)?), client(&self.server, NAME));
         let (election, caches) = (self.election(&client, |identity| options.0.leader(identity)), Mutex::new(self.caches.clone()));
         let endpoint = Endpoint {
             component: NAME,

@@ -97,7 +97,7 @@ async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut
 }
 
 /// Replaces the process, so that no service manager is needed. `--stored` keeps it from picking up a half-edited configuration file.
-fn restart(node: &Installation) -> Result<()> {
+pub fn restart(node: &Installation) -> Result<()> {
     let binary = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     let mut command = Command::new(binary);
     command.arg0("oxikube").args(node.start_command()).args(node.layout.flags()).args(["--foreground", "--stored"]);

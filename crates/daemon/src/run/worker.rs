@@ -32,14 +32,16 @@ pub async fn start(node: &Installation, supervisor: &Supervisor) -> Result<Clien
 }
 
 async fn connect(node: &Installation, supervisor: &Supervisor) -> Result<Client> {
+    steps::kubeconfigs::refresh_worker(node)?;
     supervisor.waiting(Stage::ApiServer, "waiting for the kubelet's certificate");
     steps::join::certificates::repair(node)?;
     kubelet::bootstrap::ensure(&components::kubelet(node, &node.addresses()?)?).await.context(
         "cannot obtain the node's credentials. If this host's clock is right, run `oxikube token` on a control plane, and join again",
     )?;
     layout::remove(&node.layout.bootstrap_conf())?;
+    steps::kubeconfigs::refresh_worker(node)?;
     supervisor.waiting(Stage::ApiServer, format!("waiting for the API server at {}", node.endpoint()?));
-    let kubeconfig = node.layout.kubelet_conf();
+    let kubeconfig = node.private_kubeconfig();
     let config = client::config(&kubeconfig).await?;
     let client = kubelet::renewal::follow(client::from_kubeconfig(&kubeconfig, "kubelet", None).await?, kubeconfig).await;
     let (api, endpoint, layout) = (client.clone(), node.endpoint()?, node.layout.clone());

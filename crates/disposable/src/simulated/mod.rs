@@ -143,7 +143,7 @@ async fn start_controllers(server: &ApiServer, node: &Installation, tasks: &Task
     let manager = manager.with_root_ca(pki::files::read_required(&node.layout.pki().join("ca.crt"))?).with_common(Some(caches.clone()));
     tasks.spawn_critical(MANAGER, async move { _ = manager.run(running).await });
 
-    let ((options, _document), client) = (components::scheduler(&node.config)?, client("kube-scheduler"));
+    let ((options, _document), client) = (components::scheduler(node)?, client("kube-scheduler"));
     let recorder = Recorder::new(client.clone(), "default-scheduler", "");
     let scheduler = scheduler::Scheduler::new(scheduler::Options { secure_port: 0, ..options }, client, recorder)?;
     Ok(scheduler.with_common(Some(caches)).start(tasks).await?)

@@ -1,6 +1,7 @@
 //! What the operator wants: defaults, overlaid by settings inherited from the cluster, overlaid by `config.yaml` and its drop-ins.
 //! Flags edit those files.
 
+mod applied;
 pub mod cloud;
 mod coerce;
 mod drop_ins;
@@ -84,6 +85,9 @@ pub struct Changes {
 pub struct Sources {
     /// Received from the cluster. Kept out of the file, which a provisioning tool may overwrite.
     pub inherited: Values,
+    /// The contents of the files that component flags name, as they were applied.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub files: std::collections::BTreeMap<PathBuf, String>,
     /// The configuration file, if `--config` named one.
     pub path: Option<PathBuf>,
     /// The contents of the configuration file.

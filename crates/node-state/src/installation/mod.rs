@@ -1,6 +1,7 @@
 //! A node as it is installed on this host: its directories, identity and configuration, and how they are stored.
 
 pub mod encryption;
+pub mod epoch;
 pub mod legacy;
 
 use std::net::{IpAddr, SocketAddr};
@@ -54,7 +55,7 @@ impl Installation {
             if let Some(id) = &self.identity.cluster_id {
                 client::servers::pin_cluster(&joined.endpoint, id);
             }
-            if let Some(epoch) = crate::epoch::Record::read(self).ok().and_then(|record| record.epoch) {
+            if let Some(epoch) = epoch::Record::read(self).ok().and_then(|record| record.epoch) {
                 client::servers::pin_epoch(&joined.endpoint, epoch.number);
             }
         }
@@ -64,17 +65,22 @@ impl Installation {
         Ok(Self { config: sources.config()?, sources, ..self.clone() })
     }
 
-    /// Stores the configuration file and the state. Each write is atomic, and the next start completes an interrupted sequence.
+    /// Stores the configuration files and the state. Each write is atomic, and the next start completes an interrupted sequence.
     pub fn save(&self) -> Result<()> {
         self.layout.claim()?;
-        self.sources
-            .unsaved_drop_ins(&self.config_file())
-            .iter()
-            .try_for_each(|(path, text)| layout::write_private(path, text.as_bytes()))?;
+        self.unsaved_files().iter().try_for_each(|(path, text)| layout::write_private(path, text.as_bytes()))?;
+        self.save_state()
+    }
+
+    /// The operator's files that [`Self::save`] would write.
+    pub fn unsaved_files(&self) -> Vec<(PathBuf, &str)> {
+        let mut files = self.sources.unsaved_drop_ins(&self.config_file());
         // Follow a symlink: the operator may keep the file elsewhere.
         let file = self.config_file().canonicalize().unwrap_or_else(|_| self.config_file());
-        layout::write_private(&file, self.sources.text.as_bytes())?;
-        self.save_state()
+        if config::read_text(&file).ok().flatten().as_ref() != Some(&self.sources.text) {
+            files.push((file, &self.sources.text));
+        }
+        files
     }
 
     /// Like [`Self::save`], but leaves the configuration file, which the operator may have edited since the start.
@@ -122,7 +128,14 @@ impl Installation {
 
     /// The most privileged kubeconfig on this node.
     pub fn kubeconfig(&self) -> PathBuf {
-        if self.is_control_plane() { self.layout.admin_conf() } else { self.layout.kubelet_conf() }
+        if self.is_control_plane() {
+            return self.layout.admin_credentials();
+        }
+        Some(self.private_kubeconfig()).filter(|path| path.exists()).unwrap_or_else(|| self.layout.kubelet_conf())
+    }
+
+    pub fn private_kubeconfig(&self) -> PathBuf {
+        self.layout.private_kubeconfigs().join(if self.is_control_plane() { "admin.conf" } else { "kubelet.conf" })
     }
 
     pub fn networking(&self) -> Networking {

@@ -16,7 +16,7 @@ use node_state::backup_ledger::Ledger;
 use node_state::config::{Changes, Sources};
 use node_state::{Installation, Layout, installation};
 use steps::backups::reserve::{self, Urgency};
-use steps::preflight::{self, Mode};
+use steps::preflight;
 use steps::stop_pods::StopMode;
 use steps::unit::{self, STOP_TIMEOUT};
 use steps::{cluster_settings, ha_request, say};
@@ -25,7 +25,6 @@ pub use self::adapt::relocate;
 pub use self::replace::check_recovery;
 use crate::plan::Refusal;
 use crate::plan::restore::{Host, Step, plan};
-use crate::{down, start};
 
 /// Where and how to install.
 pub struct Target {
@@ -68,6 +67,10 @@ impl Staging {
         // Unreadable state counts as existing data, which --force replaces.
         let layout = installation::recorded_layout(given).map_or_else(|_| given.clone(), |recorded| given.or(recorded));
         let existing = Installation::load(&layout).ok().flatten();
+        if let Some(data) = steps::neighbors::other_run_directory_user(&layout) {
+            return Err(Refusal::OtherNode(data).into());
+        }
+        ensure!(!layout.removal_marker().exists(), Refusal::RemovalInterrupted);
         if !layout.has_cluster() && kubeadm::daemon::running(&layout.pid_file(), "oxikube").is_some() {
             return Err(Refusal::RunDirectoryInUse(layout.run).into());
         }
@@ -143,7 +146,7 @@ impl Staging {
         for step in steps {
             match step {
                 Step::StopDaemon => _ = unit::stop(&self.layout, STOP_TIMEOUT).await?,
-                Step::StopNode => down::run(&self.layout, false, StopMode::DEFAULT).await?,
+                Step::StopNode => steps::teardown::stop_node(&self.layout, self.existing.as_ref(), StopMode::DEFAULT).await?,
                 Step::Replace => Ledger::prepare_restore(&node, self.existing.as_ref(), &saved)
                     .and_then(|()| replace::run(&self, &node, &files))
                     .context("the restore is incomplete; repeat it with --force")?,
@@ -151,7 +154,7 @@ impl Staging {
             }
         }
         Ledger::load(&node)?.warning(&node).iter().for_each(|warning| say!("Warning: {warning}"));
-        // The start takes the lock itself.
+        // Frees the scratch space.
         drop(self);
         start_node(node.layout)
             .await
@@ -190,16 +193,9 @@ impl Drop for Staging {
 }
 
 async fn start_node(layout: Layout) -> Result<Installation> {
-    let request = start::Request {
-        layout,
-        is_join: false,
-        config_file: None,
-        ignore_file: false,
-        changes: Changes::default(),
-        mode: Mode::Background,
-    };
-    start::run(&request).await?;
-    Installation::require(&request.layout)
+    let _lock = layout.lock()?;
+    steps::progress::start(&Installation::require(&layout)?).await?;
+    Installation::require(&layout)
 }
 
 /// The other control planes, as last seen, that are still running.

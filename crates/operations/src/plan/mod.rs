@@ -2,6 +2,8 @@
 
 mod refusal;
 pub mod restore;
+pub mod rollback;
+pub mod stop;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +42,15 @@ pub struct Host {
     pub standing: Standing,
     pub peer_address_changed: bool,
     pub restore_interrupted: bool,
+    pub removal_interrupted: bool,
+    /// The data directory of another node that runs in this run directory.
+    pub neighbor: Option<std::path::PathBuf>,
+    /// Somebody else's file that a new node would overwrite.
+    pub collision: Option<std::path::PathBuf>,
+    /// Pods or local volumes on this host are bound to the node's name.
+    pub has_workloads: bool,
+    /// A worker can start even if `kubelet.conf` was deleted.
+    pub has_private_credentials: bool,
     /// Another binary opened the datastore last.
     pub binary_changed: bool,
     /// The running daemon can be backed up.
@@ -115,6 +126,12 @@ pub struct Plan {
 
 /// `existing`: the node's identity and the configuration of its last start.
 pub fn plan(intent: &Intent, config: &Config, existing: Option<(&Identity, &Config)>, host: &Host) -> Result<Plan, Refusal> {
+    if let Some(data) = &host.neighbor {
+        return Err(Refusal::OtherNode(data.clone()));
+    }
+    if host.removal_interrupted {
+        return Err(Refusal::RemovalInterrupted);
+    }
     if host.restore_interrupted {
         return Err(Refusal::RestoreInterrupted);
     }
@@ -156,6 +173,9 @@ pub fn plan(intent: &Intent, config: &Config, existing: Option<(&Identity, &Conf
 }
 
 fn new_node(intent: &Intent, config: &Config, host: &Host) -> Result<Plan, Refusal> {
+    if let Some(path) = &host.collision {
+        return Err(Refusal::ForeignFile(path.clone()));
+    }
     let name = config.node_name.clone().unwrap_or_else(|| host.hostname.clone());
     let (role, datastore, step) = match (intent, found_datastore(host)?) {
         (Intent::Rejoin, _) => return Err(Refusal::NoServer),
@@ -211,7 +231,9 @@ fn existing_node(intent: &Intent, config: &Config, identity: &Identity, previous
             steps.extend((host.credentials_expired || host.standing == Standing::Outdated).then(|| Step::RenewCredentials(url.clone())));
             steps.extend((![&joined.endpoint, &joined.server].contains(&url)).then(|| Step::Relocate(url.clone())));
         }
-        (Role::Worker, ..) if !host.has_credentials && !host.has_bootstrap_token => return Err(Refusal::NoServer),
+        (Role::Worker, ..) if !host.has_credentials && !host.has_private_credentials && !host.has_bootstrap_token => {
+            return Err(Refusal::NoServer);
+        }
         _ => {}
     }
     Ok(Plan { identity, steps })
@@ -246,6 +268,9 @@ fn check_changes(config: &Config, previous: &Config, identity: &Identity, host: 
             "etcd-client-port" | "etcd-peer-port" | "apiserver-bind-port" if is_member => "all control planes use the same port",
             "node-name" if is_renamed && (is_member || is_worker) => {
                 "the cluster knows this node by its name. Run `oxikube leave` and join again"
+            }
+            "node-name" if is_renamed && identity.initialized && (host.has_workloads || host.process.is_some()) => {
+                "pods and local volumes are bound to the current name. A node without local volumes can be renamed after `oxikube down`"
             }
             "network" | "container-runtime-endpoint" if host.process.is_some() => "running pods depend on it. Run `oxikube down` first",
             _ => continue,

@@ -1,4 +1,4 @@
-//! The reasons for which a node is not started, each with the way out.
+//! The reasons for which a command changes nothing, each with the way out.
 
 use std::path::PathBuf;
 
@@ -22,6 +22,22 @@ pub enum Refusal {
     RestoreInterrupted,
     #[error("oxikube is already running in {} with another data directory. Check --data-dir and --run-dir", .0.display())]
     RunDirectoryInUse(PathBuf),
+    #[error("oxikube is already running here with another data directory; nothing was changed. To act on that node: --data-dir {}", .0.display())]
+    OtherNode(PathBuf),
+    #[error("a new node would overwrite {}. Move it away, or choose a dedicated --data-dir", .0.display())]
+    ForeignFile(PathBuf),
+    #[error("the removal of this node was interrupted. Repeat `oxikube leave` or `oxikube down --delete-data`")]
+    RemovalInterrupted,
+    #[error("no cluster found in {}. Check --data-dir", .0.display())]
+    NoNode(PathBuf),
+    #[error("this host was set up by kubeadm, not by `oxikube up`. To remove it from its cluster: kubeadm reset")]
+    Kubeadm,
+    #[error("this is the cluster's only control plane. To stop the cluster: oxikube down")]
+    LastControlPlane,
+    #[error("the remaining control planes would have no quorum, because these do not respond: {0}. Start them, or delete their Nodes")]
+    WouldLoseQuorum(String),
+    #[error("cannot roll back: Secrets are encrypted, and the previous version cannot read them")]
+    Encrypted,
     #[error("cannot change {key}: {reason}")]
     Immutable { key: String, reason: &'static str },
     #[error(

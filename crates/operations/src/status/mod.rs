@@ -87,9 +87,16 @@ fn components(report: &Report) -> Vec<Check> {
 
 fn configuration(node: &Installation, report: &Report) -> Check {
     const NAME: &str = "configuration";
-    let edited = installation::desired_sources(&node.layout, None).and_then(|sources| Ok(sources.config()?.changed_from(&node.config)));
-    match edited.map(|edited| [edited, report.outdated(&fingerprints::inputs(node))].concat()) {
+    if let Ok(cause) = std::fs::read_to_string(node.layout.fallback_file()) {
+        return Check::warning(NAME, format!("using the last configuration that worked, because: {cause}. Fix that, then run: oxikube up"));
+    }
+    let changes = installation::desired_sources(&node.layout, None).and_then(|mut sources| {
+        sources.read_files()?;
+        let desired = node.with_sources(sources)?;
+        Ok([desired.config.changed_from(&node.config), report.outdated(&fingerprints::inputs(&desired))].concat())
+    });
+    match changes {
         Ok(changes) if !changes.is_empty() => Check::warning(NAME, format!("not applied yet: {}. Run: oxikube up", changes.join(", "))),
-        result => Check::of(NAME, result.map(|_| node.config_file().display().to_string()).context("the next start will fail")),
+        result => Check::of(NAME, result.map(|_| node.config_file().display().to_string()).context("it cannot be applied")),
     }
 }

@@ -80,7 +80,7 @@ pub struct Scope {
 impl Scope {
     /// `None` if the command is limited to this node.
     async fn client(&self, layout: &Layout) -> Result<Option<Client>> {
-        let default = Some(layout.admin_conf()).filter(|path| !self.local && path.exists());
+        let default = Some(layout.admin_credentials()).filter(|path| !self.local && path.exists());
         let Some(path) = self.kubeconfig.clone().or(default) else { return Ok(None) };
         Ok(Some(client::from_kubeconfig(&path, "oxikube", None).await?))
     }

@@ -13,6 +13,7 @@ pub mod kind;
 pub mod leave;
 pub mod man;
 pub mod migrate;
+pub mod rollback;
 pub mod secrets_encrypt;
 mod settings;
 pub mod status;

@@ -117,8 +117,18 @@ pub fn files(node: &Installation) -> Result<Files> {
     for path in node_runtime::containerd::tls_files(layout) {
         files.add(&path)?;
     }
+    // An edit that was never applied may lack the key that the snapshot needs.
+    let mut sources = node.sources.clone();
+    if !layout.fallback_file().exists() {
+        sources.read_reloaded_files()?;
+    }
+    for (path, applied) in std::mem::take(&mut sources.files) {
+        if files.text(&path) != Some(&applied) {
+            files.insert(path, applied);
+        }
+    }
     // From memory, because a node of format 1 has neither file yet.
     files.insert(layout.identity_file(), serde_json::to_vec_pretty(&node.identity)?);
-    files.insert(layout.settings_file(), serde_json::to_vec_pretty(&node.sources)?);
+    files.insert(layout.settings_file(), serde_json::to_vec_pretty(&sources)?);
     Ok(files)
 }

@@ -59,7 +59,7 @@ pub fn of(node: &Installation) -> Result<Entries> {
             continue;
         }
         let mut entry = Entry { value: relocate(&value, &node.layout, false), file: None };
-        entry.file = entry.path(&node.layout).map(|path| pki::files::read_required(&path)).transpose().with_context(|| name.clone())?;
+        entry.file = entry.path(&node.layout).map(|path| node.sources.file(&path)).transpose().with_context(|| name.clone())?;
         entries.insert(name, entry);
     }
     Ok(entries)

@@ -5,7 +5,7 @@
 
 mod entries;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use node_state::config::{Changes, arg_name};
 use node_state::layout::{self, Layout};
 use node_state::{Installation, notes};
@@ -70,21 +70,33 @@ impl Published {
                 bail!("{} differs from the cluster's file. Move it away: a control plane receives it when it joins", path.display());
             }
         }
-        self.adopt(node, &merge.adopt)
+        *node = self.adopted(node, &merge.adopt)?;
+        self.write_files(&node.layout, &merge.adopt)?;
+        components::load_apiserver_files(node)
     }
 
-    /// At startup: takes over what other control planes have changed.
-    pub fn catch_up(&self, node: &mut Installation) -> Result<()> {
+    /// At startup: takes over what other control planes have changed. Settings that cannot work here do not keep the node down.
+    pub async fn catch_up(&self, node: &mut Installation, kv: &dyn Kv) -> Result<()> {
         let names = self.merge(&entries::of(node)?, &node.layout)?.adopt;
-        if !names.is_empty() {
-            self.adopt(node, &names).with_context(|| format!("adopting the cluster-wide settings {}", names.join(", ")))?;
-            node.save()?;
-            notes::tell(&node.layout, &format!("Adopted cluster-wide settings from another control plane: {}.", names.join(", ")));
+        if names.is_empty() {
+            return Ok(());
         }
+        let (next, list) = (self.adopted(node, &names)?, names.join(", "));
+        if let Err(error) = verify(&next, kv).await {
+            notes::tell(&node.layout, &format!("Cannot adopt cluster-wide settings from another control plane ({list}): {error:#}"));
+            return Ok(());
+        }
+        self.write_files(&node.layout, &names)?;
+        // The operator's unapplied edits stay in the file.
+        let is_edited = pki::files::read(&node.config_file()).is_ok_and(|text| text.is_some_and(|text| text != node.sources.text));
+        *node = next;
+        if is_edited { node.save_state() } else { node.save() }?;
+        notes::tell(&node.layout, &format!("Adopted cluster-wide settings from another control plane: {list}."));
         Ok(())
     }
 
-    fn adopt(&self, node: &mut Installation, names: &[String]) -> Result<()> {
+    /// `node` with the cluster's values of these settings.
+    fn adopted(&self, node: &Installation, names: &[String]) -> Result<Installation> {
         let (mut sources, present) = (node.sources.clone(), node.sources.values()?.entries());
         for name in names {
             let value = self.get(name).map(|entry| entry.value(&node.layout));
@@ -92,28 +104,47 @@ impl Published {
                 sources.change(&Changes { unset: vec![name.clone()], ..Changes::default() })?;
                 value.into_iter().for_each(|value| sources.inherited.set(arg_name(name), value));
             }
-            let Some((path, contents)) = self.get(name).and_then(|entry| entry.path(&node.layout).zip(entry.file.as_ref())) else {
-                continue;
-            };
-            // The previous file may hold the only copy of a key.
-            if let Some(previous) = pki::files::read(&path)?.filter(|previous| previous != contents) {
-                layout::write_private(&path.with_added_extension(format!("{}.bak", base::clock::now().as_second())), previous.as_bytes())?;
+        }
+        sources.files.extend(self.files(&node.layout, names));
+        node.with_sources(sources)
+    }
+
+    fn files(&self, layout: &Layout, names: &[String]) -> Vec<(std::path::PathBuf, String)> {
+        names.iter().filter_map(|name| self.get(name)).filter_map(|entry| entry.path(layout).zip(entry.file.clone())).collect()
+    }
+
+    fn write_files(&self, layout: &Layout, names: &[String]) -> Result<()> {
+        for (path, contents) in self.files(layout, names) {
+            match pki::files::read(&path)? {
+                None => node_state::ownership::record_created(layout, &path, contents.as_bytes())?,
+                // The previous file may hold the only copy of a key.
+                Some(previous) if previous != contents => {
+                    layout::write_private(
+                        &path.with_added_extension(format!("{}.bak", base::clock::now().as_second())),
+                        previous.as_bytes(),
+                    )?;
+                }
+                Some(_) => {}
             }
             layout::write_private(&path, contents.as_bytes())?;
         }
-        *node = node.with_sources(sources)?;
-        components::load_apiserver_files(node)
+        Ok(())
     }
 }
 
-/// Publishes this node's changes.
+/// Whether a control plane could run with these settings on this datastore.
+pub async fn verify(node: &Installation, kv: &dyn Kv) -> Result<()> {
+    components::load_apiserver_files(node)?;
+    components::scheduler(node)?;
+    components::controller_manager(node)?;
+    crate::encryption_check::can_read(node, kv).await
+}
+
+/// Publishes the changes that this node runs with.
 pub async fn publish(kv: &dyn Kv, node: &Installation) -> Result<Merge> {
     let (published, local) = (Published::read(kv, &node.layout).await?, entries::of(node)?);
     let merge = published.merge(&local, &node.layout)?;
     if !merge.publish.is_empty() || !published.exists() || published.has_previous_key {
-        // A file may have been edited since the start, and a broken one must not spread.
-        components::load_apiserver_files(node)?;
-        components::scheduler(&node.config)?;
         let mut entries = published.entries.unwrap_or_default();
         entries.retain(|name, _| !merge.publish.contains(name));
         entries.extend(local.into_iter().filter(|(name, _)| merge.publish.contains(name)));

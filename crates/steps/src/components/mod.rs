@@ -1,5 +1,6 @@
 //! The typed options of each component: the operator's `--*-arg` flags and configuration kinds, plus what oxikube manages.
 
+mod applied;
 mod node_shutdown;
 #[cfg(test)]
 mod tests;
@@ -79,9 +80,10 @@ const APISERVER_MANAGED: &str = "advertise-address client-ca-file data-dir etcd-
     proxy-client- requestheader- secure-port service-account-key-file service-account-signing-key-file \
     service-cluster-ip-range tls-cert-file tls-private-key-file";
 
-fn apiserver_args(config: &Config) -> Result<apiserver::Options> {
+fn apiserver_args(node: &Installation) -> Result<apiserver::Options> {
+    let config = &node.config;
     node_state::installation::encryption::validate(config)?;
-    let options: apiserver::Options = parse("kube-apiserver-arg", &config.kube_apiserver_arg, APISERVER_MANAGED)?;
+    let options: apiserver::Options = parse("kube-apiserver-arg", &applied::args(node, &config.kube_apiserver_arg)?, APISERVER_MANAGED)?;
     options.check().map_err(anyhow::Error::msg).context("--kube-apiserver-arg")?;
     Ok(options)
 }
@@ -103,7 +105,7 @@ pub fn apiserver(node: &Installation) -> Result<apiserver::Options> {
         kubelet_certificate_authority: pki("ca.crt"),
         proxy_client_cert_file: pki("front-proxy-client.crt"),
         proxy_client_key_file: pki("front-proxy-client.key"),
-        ..apiserver_args(config)?
+        ..apiserver_args(node)?
     };
     let is_set = |name| has_arg(&config.kube_apiserver_arg, name);
     options.allow_privileged |= !is_set("allow-privileged");
@@ -148,8 +150,8 @@ pub fn load_apiserver_files(node: &Installation) -> Result<()> {
 }
 
 /// The API server's feature gates apply to the whole control plane, unless a component overrides them.
-fn feature_gates(config: &Config, own: &[String]) -> Result<Vec<String>> {
-    Ok([&apiserver_args(config)?.feature_gates[..], own].concat())
+fn feature_gates(node: &Installation, own: &[String]) -> Result<Vec<String>> {
+    Ok([&apiserver_args(node)?.feature_gates[..], own].concat())
 }
 
 pub fn controller_manager(node: &Installation) -> Result<controllers::Options> {
@@ -157,7 +159,7 @@ pub fn controller_manager(node: &Installation) -> Result<controllers::Options> {
     const MANAGED: &str = "cluster-cidr cluster-signing-cert-file cluster-signing-key-file kubeconfig leader-elect master root-ca-file \
         service-account-private-key-file service-cluster-ip-range use-service-account-credentials";
     let (config, pki) = (&node.config, node.layout.pki());
-    let mut options: controllers::Options = parse(KEY, &config.kube_controller_manager_arg, MANAGED)?;
+    let mut options: controllers::Options = parse(KEY, &applied::args(node, &config.kube_controller_manager_arg)?, MANAGED)?;
     // The supervisor runs the election.
     options.leader_elect = false;
     // The first mention of a controller decides, so the operator's list takes precedence.
@@ -167,7 +169,7 @@ pub fn controller_manager(node: &Installation) -> Result<controllers::Options> {
     options.cluster_cidr = config.pod_network_cidr.iter().copied().collect();
     options.service_cluster_ip_range = config.service_cidr.iter().copied().collect();
     options.service_account_private_key_file = Some(pki.join("sa.key"));
-    options.feature_gates = feature_gates(config, &options.feature_gates)?;
+    options.feature_gates = feature_gates(node, &options.feature_gates)?;
     // With an external CA, signing happens elsewhere.
     if pki.join("ca.key").exists() {
         (options.cluster_signing_cert_file, options.cluster_signing_key_file) = (Some(pki.join("ca.crt")), Some(pki.join("ca.key")));
@@ -180,21 +182,23 @@ pub fn controller_manager(node: &Installation) -> Result<controllers::Options> {
 }
 
 /// The options name the returned document, which must outlive their use.
-pub fn scheduler(config: &Config) -> Result<(scheduler::Options, Option<Document>)> {
-    let mut options: scheduler::Options = parse("kube-scheduler-arg", &config.kube_scheduler_arg, "kubeconfig leader-elect")?;
+pub fn scheduler(node: &Installation) -> Result<(scheduler::Options, Option<Document>)> {
+    let config = &node.config;
+    let mut options: scheduler::Options =
+        parse("kube-scheduler-arg", &applied::args(node, &config.kube_scheduler_arg)?, "kubeconfig leader-elect")?;
     let document = config.kube_scheduler.as_ref().map(Document::new).transpose()?;
     if let Some(document) = &document {
         ensure!(options.config.is_none(), "use either --kube-scheduler-arg config or a KubeSchedulerConfiguration document, not both");
         options.config = Some(document.path());
     }
-    options.feature_gates = feature_gates(config, &options.feature_gates)?;
+    options.feature_gates = feature_gates(node, &options.feature_gates)?;
     let options = options.resolve().context("the scheduler's configuration")?;
     Ok((scheduler::Options { leader_elect: false, ..options }, document))
 }
 
 pub fn kube_proxy(node: &Installation, addresses: &[IpAddr]) -> Result<proxy::Config> {
     const MANAGED: &str = "bind-address cleanup cluster-cidr hostname-override init-only kubeconfig master proxy-mode write-config-to";
-    let (config, args) = (&node.config, &node.config.kube_proxy_arg);
+    let (config, args) = (&node.config, &applied::args(node, &node.config.kube_proxy_arg)?);
     let mut options: proxy::Options = parse("kube-proxy-arg", args, MANAGED)?;
     options.cluster_cidr = config.pod_network_cidr.to_string();
     options.proxy_mode = json!(config.proxy_mode).as_str().unwrap_or_default().to_owned();
@@ -247,7 +251,7 @@ pub fn kubelet(node: &Installation, addresses: &[IpAddr]) -> Result<kubelet::Opt
     const MANAGED: &str =
         "bootstrap-kubeconfig cert-dir cgroup-root container-runtime-endpoint hostname-override kubeconfig node-ip port root-dir";
     let (config, layout) = (&node.config, &node.layout);
-    let mut options: kubelet::Options = parse("kubelet-arg", &config.kubelet_arg, MANAGED)?;
+    let mut options: kubelet::Options = parse("kubelet-arg", &applied::args(node, &config.kubelet_arg)?, MANAGED)?;
     let managed = json!({
         "containerRuntimeEndpoint": format!("unix://{}", node.runtime_socket().display()),
         "cgroupRoot": layout.cgroup_root(),
@@ -273,7 +277,7 @@ pub fn kubelet(node: &Installation, addresses: &[IpAddr]) -> Result<kubelet::Opt
         options.node_labels.push(labels::dns_label());
     }
     if node.identity.role == Role::Worker {
-        (options.kubeconfig, options.bootstrap_kubeconfig) = (Some(layout.kubelet_conf()), Some(layout.bootstrap_conf()));
+        (options.kubeconfig, options.bootstrap_kubeconfig) = (Some(node.private_kubeconfig()), Some(layout.bootstrap_conf()));
     }
     if crate::components::node_shutdown::is_supported() { crate::components::node_shutdown::with_defaults(options) } else { Ok(options) }
 }

@@ -35,5 +35,5 @@ fn upstream_kinds_override_our_defaults() {
     let fields = ["maxPods", "imageGCHighThresholdPercent", "failSwapOn", "registryPullQPS", "serializeImagePulls"];
     assert_eq!(json!(fields.map(|field| &kubelet[field])), json!([7, 90, false, 0, false]));
     assert_eq!(components::kube_proxy(&node, &[]).unwrap().conntrack.min, 5);
-    assert_eq!(components::scheduler(&node.config).unwrap().0.leader_elect_resource_name, "own");
+    assert_eq!(components::scheduler(&node).unwrap().0.leader_elect_resource_name, "own");
 }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use node_state::{Installation, layout};
+use pki::Certificate;
 use pki::files::read_required;
-use pki::{Certificate, Kubeconfig};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -51,15 +51,12 @@ pub fn repair(node: &Installation) -> Result<()> {
     if is_valid(node, Purpose::Server) { Ok(()) } else { layout::remove(&current(node, Purpose::Server)) }
 }
 
-/// Makes the worker trust `bundle`. `ca.crt` is written last, so that an interrupted change is repeated.
+/// Makes the worker trust `bundle`. A start repeats the update of its kubeconfigs.
 pub fn trust(node: &Installation, bundle: &str) -> Result<()> {
-    let mut kubeconfig = Kubeconfig::read(&node.layout.kubelet_conf())?.context("kubelet.conf is missing")?;
-    for named in &mut kubeconfig.clusters {
-        named.cluster.certificate_authority_data = Some(base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bundle));
-        named.cluster.rest.remove("certificate-authority");
-    }
-    kubeconfig.write(&node.layout.kubelet_conf())?;
-    Ok(pki::files::write(&node.layout.pki().join("ca.crt"), bundle.as_bytes(), pki::files::CERTIFICATE_MODE)?)
+    // First under the previous CA, by which a kubeconfig of release 0.3.0 is recognized.
+    crate::kubeconfigs::refresh_worker(node)?;
+    pki::files::write(&node.layout.pki().join("ca.crt"), bundle.as_bytes(), pki::files::CERTIFICATE_MODE)?;
+    crate::kubeconfigs::refresh_worker(node)
 }
 
 #[cfg(test)]

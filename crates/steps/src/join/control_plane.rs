@@ -107,7 +107,7 @@ async fn retry<T>(admin: &Client, attempt: impl AsyncFn() -> Result<T>) -> Resul
 
 /// This node's administrator, at any API server of the cluster.
 pub async fn admin(layout: &Layout, endpoint: &str) -> Result<Client> {
-    let path = layout.admin_conf();
+    let path = layout.admin_credentials();
     let mut config = Kubeconfig::read(&path)?.with_context(|| format!("{} is missing", path.display()))?;
     for named in &mut config.clusters {
         named.cluster.server = endpoint.to_owned();

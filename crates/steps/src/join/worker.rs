@@ -8,7 +8,6 @@ use client::Api;
 use node_state::config::Config;
 use node_state::epoch::Record;
 use node_state::{Installation, layout, servers};
-use pki::Kubeconfig;
 
 use super::discovery::Found;
 use super::{certificates, rejoin};
@@ -56,10 +55,6 @@ pub async fn relocate(node: &mut Installation, request: &Config, url: &str) -> R
     let joined = node.identity.joined.get_or_insert_default();
     if endpoint != joined.endpoint {
         say!("The cluster has moved from {} to {endpoint}.", joined.endpoint);
-    }
-    if let Some(mut kubeconfig) = Kubeconfig::read(&node.layout.kubelet_conf())? {
-        kubeconfig.clusters.iter_mut().for_each(|named| named.cluster.server.clone_from(&endpoint));
-        kubeconfig.write(&node.layout.kubelet_conf())?;
     }
     (joined.endpoint, joined.server) = (endpoint, url.to_owned());
     remember_server(node)

@@ -51,6 +51,7 @@ mod node;
 mod node_access;
 mod older;
 mod operator;
+mod ownership;
 mod packages;
 mod permissions;
 mod planes;
@@ -128,6 +129,8 @@ const HOST_TESTS: &[HostTest] = &[
     ("older::goes_over_to_this_one", older::run),
     ("minimal_root::pods_run", minimal_root::run),
     ("disposable::replaces_kwok_and_envtest", disposable::fidelity::run),
+    ("ownership::commands_touch_only_their_own", ownership::commands),
+    ("ownership::unapplied_edits", ownership::edits),
     ("packages::build_and_install", packages::run),
     ("planes::one_of_three_is_killed", planes::run),
     ("topology::nat_vxlan_and_new_addresses", topology::run),

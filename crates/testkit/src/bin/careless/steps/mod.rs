@@ -91,7 +91,7 @@ fn set_up(world: &mut World) -> Result<()> {
     world.hosts[0].role = ControlPlane;
     world.reported_ready(0)?;
     for role in others {
-let host = world.all(|host| host.role == Role::Spare)[0];
+        let host = world.all(|host| host.role == Role::Spare)[0];
         membership::join(world, host, *role, if older.is_some() { 0 } else { 15 })?;
     }
     world.use_cluster()?;
