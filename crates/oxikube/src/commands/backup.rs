@@ -116,6 +116,7 @@ pub async fn run(command: Command) -> Result<()> {
         Command::Save { file, force, directories, settings } => {
             let node = Installation::require(&directories.layout())?;
             let node = Installation { config: backups::settings(&node.layout, &settings.0)?, ..node };
+            steps::preflight::as_root("backup save")?;
             tokio::task::block_in_place(|| backups::save(&node, file.as_deref(), force))
         }
         Command::Restore { source, ignore_preflight_errors, target } => {

@@ -10,7 +10,7 @@ use node_state::backup_ledger::Ledger;
 use node_state::{Installation, Layout};
 
 use super::{reserve, store};
-use crate::{components, preflight};
+use crate::components;
 
 /// The configuration directory may be shared with other software, so only these entries are saved.
 const IN_CONFIG: &str = "pki manifests addons registries.yaml certs.d containerd.d admin.conf super-admin.conf controller-manager.conf \
@@ -18,7 +18,6 @@ const IN_CONFIG: &str = "pki manifests addons registries.yaml certs.d containerd
 
 /// `oxikube backup save`. Without `file`, the backup goes to the backup directory and the bucket.
 pub fn save(node: &Installation, file: Option<&Path>, force: bool) -> Result<()> {
-    preflight::as_root("backup save")?;
     ensure!(node.is_control_plane(), "this node is a worker: take backups on a control plane");
     let (mut request, mut progress) = (request(node, source(node)?)?, super::terminal_progress());
     let Some(file) = file else {
