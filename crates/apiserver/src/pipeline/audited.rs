@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::{Core, call, convert, route, sub};
 use crate::audit::{AUDIT_ID, Audit, Outcome, Stage, Trail};
-use crate::auth::{ANONYMOUS, Attributes, PeerCertificates, UserInfo};
+use crate::auth::{ANONYMOUS, Attributes, Other, PeerCertificates, UserInfo};
 use crate::record::Record;
 use crate::transport::body::Body;
 use crate::transport::held::Held;
@@ -66,10 +66,9 @@ pub fn verb(parts: &Parts, path: &route::Path, query: &Query) -> &'static str {
 
 /// Whom the request acts as, once that is known and, where the policy wants it, written down.
 pub async fn identify(core: &Core, parts: &mut Parts, asked: &Asked, record: &Arc<Record>) -> Result<Arc<UserInfo>, StatusError> {
-    let authenticator = &core.auth.authenticator;
     let Some(audit) = &core.audit else {
         let user = authenticate(core, parts).await?;
-        let other = authenticator.impersonate(parts, &asked.attributes(&user, parts.uri.path())).await?;
+        let other = impersonate(core, parts, asked, &user).await?;
         return Ok(other.map_or(user, |other| other.user));
     };
     let received = base::clock::now();
@@ -88,7 +87,7 @@ pub async fn identify(core: &Core, parts: &mut Parts, asked: &Asked, record: &Ar
     };
     follow(audit, parts, asked, user.clone(), received, record);
     let Some(trail) = record.trail() else {
-        let other = authenticator.impersonate(parts, &asked.attributes(&user, parts.uri.path())).await?;
+        let other = impersonate(core, parts, asked, &user).await?;
         return Ok(other.map_or(user, |other| other.user));
     };
     if !record.report(Stage::RequestReceived).await {
@@ -102,11 +101,26 @@ pub async fn identify(core: &Core, parts: &mut Parts, asked: &Asked, record: &Ar
         // What is packed cannot be written down.
         parts.headers.remove(ACCEPT_ENCODING);
     }
-    let other = authenticator.impersonate(parts, &asked.attributes(&user, parts.uri.path())).await?;
+    let other = impersonate(core, parts, asked, &user).await?;
     if let Some(other) = &other {
         trail.impersonates(other.clone());
     }
     Ok(other.map_or(user, |other| other.user))
+}
+
+/// Permission to impersonate someone for reads must not extend to that user's exec sessions, which also begin with a GET.
+async fn impersonate(core: &Core, parts: &Parts, asked: &Asked, user: &UserInfo) -> Result<Option<Other>, StatusError> {
+    let attributes = asked.attributes(user, parts.uri.path());
+    let Some(other) = core.auth.authenticator.impersonate(parts, &attributes).await? else { return Ok(None) };
+    let is_stream = match (attributes.group, attributes.resource, attributes.subresource) {
+        ("", "pods", "exec" | "attach" | "portforward") => true,
+        ("", "nodes", "proxy") => stream::upgrade::requested(&parts.headers).is_some(),
+        _ => false,
+    };
+    if is_stream && core.options.has_feature(crate::proxying::STREAMS_NEED_CREATE) {
+        core.auth.authenticator.impersonate(parts, &Attributes { verb: "create", ..attributes }).await?;
+    }
+    Ok(Some(other))
 }
 
 /// Also moves the request's connection out of the limit on unauthenticated connections.

@@ -31,6 +31,8 @@ use crate::transport::held::Held;
 use crate::transport::query::Query;
 use crate::transport::websocket::{self, Message};
 
+pub const STREAMS_NEED_CREATE: &str = "AuthorizePodWebsocketUpgradeCreatePermission";
+
 pub async fn connect(call: &mut Call, request: Request<RequestBody>) -> Result<Response<Body>, StatusError> {
     if matches!(call.subresource(), "exec" | "attach" | "portforward") {
         authorize_stream(call).await?;
@@ -48,7 +50,7 @@ pub async fn connect(call: &mut Call, request: Request<RequestBody>) -> Result<R
 
 /// A WebSocket handshake is a GET, so without this check read access would be enough to run commands in a container.
 async fn authorize_stream(call: &Call) -> Result<(), StatusError> {
-    if call.verb == "create" || !call.core.options.has_feature("AuthorizePodWebsocketUpgradeCreatePermission") {
+    if call.verb == "create" || !call.core.options.has_feature(STREAMS_NEED_CREATE) {
         return Ok(());
     }
     call.authorize_also("create").await

@@ -280,3 +280,31 @@ async fn an_audit_rule_can_match_all_groups() {
     let log = server.folder.path().join("log");
     until("the request is logged", async || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("deployments"))).await;
 }
+
+#[tokio::test]
+async fn impersonation_for_reads_opens_no_stream() {
+    let server = cluster(&[]).await;
+    let role = json!({"kind": "ClusterRole", "name": "cluster-admin"});
+    let binding = json!({"metadata": {"name": "owner"}, "roleRef": role, "subjects": [{"kind": "ServiceAccount", "name": "owner"}]});
+    server.make("/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings", binding).await;
+    // An authorized request finds no pod.
+    for (verb, exec) in [("impersonate-on:serviceaccount:get", 403), ("impersonate-on:serviceaccount:create", 404)] {
+        let User(_, user) = user_with(&server, &["impersonate:serviceaccount", verb]).await;
+        for (subresource, expected) in [("log", 404), ("exec", exec)] {
+            let request = Request::get(format!("{PODS}/p/{subresource}")).header("impersonate-user", "system:serviceaccount:default:owner");
+            let response = server.service.clone().oneshot(request.extension(user.clone()).body(Full::<Bytes>::default()).unwrap()).await;
+            assert_eq!(response.unwrap().status(), expected, "{verb} {subresource}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn default_roles_grant_nothing_unused() {
+    for (gate, expected) in [("", 404), ("StorageVersionMigrator=true", 200)] {
+        let server = cluster(&[gate]).await;
+        let migrator = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/system:controller:storage-version-migrator-controller";
+        assert_eq!(server.page(migrator).await.0, expected);
+        let scheduler = User(&server, InProcessUser::new("system:kube-scheduler", &[]));
+        scheduler.check("GET", "/api/v1/namespaces/kube-system/configmaps?watch=1&timeoutSeconds=1", Value::Null, "cannot watch").await;
+    }
+}

@@ -232,4 +232,12 @@ mod tests {
         assert!(keyring.add(&bad).unwrap_err().contains("must be formatted as base64(username:password)"));
         assert!(keyring.add(&secret("kubernetes.io/dockercfg", ".dockercfg", json!("x"))).is_err());
     }
+
+    #[test]
+    fn errors_quote_no_credentials() {
+        for config in [json!({"r.example": "hunter2"}), json!({"r.example": {"auth": "hunter2"}})] {
+            let error = Keyring::default().add(&secret("kubernetes.io/dockercfg", ".dockercfg", config)).unwrap_err();
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
 }

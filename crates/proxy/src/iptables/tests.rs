@@ -148,3 +148,13 @@ fn every_jump_has_a_target() {
         }
     }
 }
+
+#[test]
+fn localhost_node_ports_do_not_expose_loopback() {
+    let node_ports = NodePorts::Cidrs(vec!["0.0.0.0/0".parse().unwrap()]);
+    let settings = Settings { node_ports, localhost_node_ports: true, ..Settings::default() };
+    let filter = compile(&Snapshot::of([(service(), vec![])], NodeView::default()), &settings, Family::Ip).remove("filter").unwrap();
+    let rule = &filter.chains["KUBE-FIREWALL"][0];
+    assert!(rule.contains("-d 127.0.0.0/8 ! -s 127.0.0.0/8") && rule.ends_with("-j DROP"), "{rule}");
+    assert!(filter.jumps.contains(&("INPUT", "-j KUBE-FIREWALL".to_owned())));
+}

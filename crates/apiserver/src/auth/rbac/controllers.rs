@@ -269,7 +269,6 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             EVENTS,
         ],
     ),
-    ("podcertificaterequestcleaner", &[on("delete get list watch", CERTIFICATES, "podcertificaterequests")]),
     ("pvc-protection-controller", &[on("get list update watch", "core", "persistentvolumeclaims"), on(READ, "core", "pods"), EVENTS]),
     ("pv-protection-controller", &[on("get list update watch", "core", "persistentvolumes"), EVENTS]),
     (
@@ -283,14 +282,6 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
     ),
     ("ttl-after-finished-controller", &[on("delete get list watch", "batch", "jobs"), EVENTS]),
     ("root-ca-cert-publisher", &[on("create update", "core", "configmaps"), EVENTS]),
-    (
-        "kube-apiserver-serving-clustertrustbundle-publisher",
-        &[
-            named("attest", CERTIFICATES, "signers", "kubernetes.io/kube-apiserver-serving"),
-            on("create delete list update watch", CERTIFICATES, "clustertrustbundles"),
-            EVENTS,
-        ],
-    ),
     (
         "validatingadmissionpolicy-status-controller",
         &[
@@ -307,10 +298,6 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
         ],
     ),
     (
-        "storage-version-migrator-controller",
-        &[on("create list patch watch", "*", "*"), on("update", "storagemigration.k8s.io", "storageversionmigrations/status")],
-    ),
-    (
         "selinux-warning-controller",
         &[
             EVENTS,
@@ -324,6 +311,21 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
 
 /// Those of controllers that there are with a feature only.
 const GATED: &[(&str, &str, &[Rule])] = &[
+    ("PodCertificateRequest", "podcertificaterequestcleaner", &[on("delete get list watch", CERTIFICATES, "podcertificaterequests")]),
+    (
+        "ClusterTrustBundle",
+        "kube-apiserver-serving-clustertrustbundle-publisher",
+        &[
+            named("attest", CERTIFICATES, "signers", "kubernetes.io/kube-apiserver-serving"),
+            on("create delete list update watch", CERTIFICATES, "clustertrustbundles"),
+            EVENTS,
+        ],
+    ),
+    (
+        "StorageVersionMigrator",
+        "storage-version-migrator-controller",
+        &[on("create list patch watch", "*", "*"), on("update", "storagemigration.k8s.io", "storageversionmigrations/status")],
+    ),
     (
         "CoordinatedLeaderElection",
         "leader-election-controller",

@@ -317,16 +317,8 @@ pub fn roles() -> Vec<Role> {
         role(SYSTEM, "system:controller:bootstrap-signer", &[on(READ, "core", "secrets")]),
         role(SYSTEM, "system:controller:cloud-provider", &[on("create get list watch", "core", "configmaps")]),
         role(SYSTEM, "system:controller:token-cleaner", &[on("delete get list watch", "core", "secrets"), EVENTS]),
-        role(
-            SYSTEM,
-            "system::leader-locking-kube-controller-manager",
-            &[on("watch", "core", "configmaps"), named("get update", "core", "configmaps", "kube-controller-manager"), ELECTION],
-        ),
-        role(
-            SYSTEM,
-            "system::leader-locking-kube-scheduler",
-            &[on("watch", "core", "configmaps"), named("get update", "core", "configmaps", "kube-scheduler"), ELECTION],
-        ),
+        role(SYSTEM, "system::leader-locking-kube-controller-manager", &[ELECTION]),
+        role(SYSTEM, "system::leader-locking-kube-scheduler", &[ELECTION]),
         role(
             PUBLIC,
             "system:controller:bootstrap-signer",
