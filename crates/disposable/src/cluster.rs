@@ -40,7 +40,7 @@ impl Record {
 /// An empty file in the cluster's directory.
 #[derive(Clone, Copy)]
 pub enum Marker {
-    /// It has not been ready yet, or is being deleted.
+    /// It has not been ready yet.
     Incomplete,
     /// It was shut down on request, and did not crash.
     Stopped,

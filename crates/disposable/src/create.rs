@@ -17,8 +17,8 @@ use crate::kubeconfig::{self, Destination};
 use crate::name::Name;
 use crate::progress::report;
 use crate::protocol::{Channel, Detach, Event, Request};
-use crate::real;
 use crate::spec::Spec;
+use crate::{real, rootless};
 
 /// Other commands take the lock for a moment, to see whether the cluster runs.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ pub async fn start(cluster: &Cluster) -> Result<()> {
     let record = cluster.record()?;
     check_host(&record.spec)?;
     kubeadm::daemon::remove_pid(&cluster.pid_file());
-    let (channel, supervisor) = spawn_supervisor(&cluster.name, log)?;
+    let (channel, supervisor) = spawn_supervisor(cluster, log)?;
     let mut attached = Attached { cluster: cluster.clone(), channel, supervisor };
     if let Err(error) = attached.ready().await {
         attached.abandon().await;
@@ -62,6 +62,9 @@ pub async fn start(cluster: &Cluster) -> Result<()> {
 }
 
 fn check_host(spec: &Spec) -> Result<(), Error> {
+    if rootless::is_needed(spec) {
+        rootless::check_host()?;
+    }
     if spec.kind.is_real() { real::check_host() } else { Ok(()) }
 }
 
@@ -90,7 +93,7 @@ impl Attached {
         cluster.check_name_is_free()?;
         kubeconfig.iter().try_for_each(|path| check_context(path, &cluster, &spec))?;
         let log = cluster.claim(&Record { id: rand::random(), created: base::clock::now(), spec, kubeconfig })?;
-        match spawn_supervisor(name, log) {
+        match spawn_supervisor(&cluster, log) {
             Ok((channel, supervisor)) => Ok(Self { cluster, channel, supervisor }),
             Err(error) => cluster.delete().await.and(Err(error)),
         }
@@ -118,8 +121,12 @@ impl Attached {
 
     /// The supervisor does the cleanup, in case this process is killed meanwhile. Returns whether it succeeded.
     async fn abandon(mut self) -> bool {
+        // It cannot remove the cgroup that it runs in.
+        let cgroups = rootless::Cgroups::of(&self.cluster);
         drop(self.channel);
-        self.supervisor.wait().await.is_ok_and(|status| status.success())
+        let status = self.supervisor.wait().await;
+        cgroups.remove();
+        status.is_ok_and(|status| status.success())
     }
 
     /// A failure is only a warning, so that it does not hide the command's own result.
@@ -131,10 +138,23 @@ impl Attached {
     }
 }
 
-fn spawn_supervisor(name: &Name, log: File) -> Result<(Channel, Child)> {
+fn spawn_supervisor(cluster: &Cluster, log: File) -> Result<(Channel, Child)> {
     let (ours, theirs) = UnixStream::pair()?;
-    let mut command = Command::new(steps::binary::installed_binary()?);
-    command.arg0("oxikube").args(["cluster", "supervise", &name.to_string()]).env(DIRECTORY_VARIABLE, parent_directory()?);
+    let (binary, is_rootless) = (steps::binary::installed_binary()?, rootless::is_needed(&cluster.record()?.spec));
+    let launcher = is_rootless.then(rootless::launcher).and_then(<[_]>::split_first);
+    let mut command = Command::new(launcher.map_or(binary.as_path(), |(program, _)| Path::new(program)));
+    match launcher {
+        Some((_, arguments)) => command.args(arguments).arg(&binary),
+        None => command.arg0("oxikube"),
+    };
+    if is_rootless {
+        // After `sudo -u`, the namespace's root would give its files away.
+        command.env_remove("SUDO_UID");
+    }
+    command
+        .args(["cluster", "supervise", &cluster.name.to_string()])
+        .env(DIRECTORY_VARIABLE, parent_directory()?)
+        .env("PATH", real::search_path());
     command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log);
     // The caller's other descriptors, such as a test runner's pipe or the lock of flock(1), must not stay open for the cluster's lifetime.
     // SAFETY: close_range is async-signal-safe, and here only sets a flag. Kernels before 5.11 refuse it, which is harmless.

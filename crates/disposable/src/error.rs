@@ -27,8 +27,11 @@ pub enum Error {
     NodeStopped { cluster: Name, node: String },
     #[error("--nodes must be from {min} to {max}{}", if *min > 0 { ": it includes the control planes" } else { "" })]
     NodeCount { min: u32, max: u32 },
-    #[error("real nodes need root. Run this command with sudo, or add --simulated for a cluster without containers")]
-    NeedsRoot,
+    #[error(
+        "this user cannot run real nodes. Run this command with sudo, or add --simulated to `oxikube cluster create` for a cluster without containers.\n\
+         Without root, real nodes need:\n  {}", .0.join("\n  ")
+    )]
+    NeedsRoot(Vec<String>),
     #[error("{program} is not on PATH. Install it (on Debian: apt-get install {package}), or use --simulated")]
     MissingProgram { program: &'static str, package: &'static str },
     #[error("cluster {name} already exists. Choose another name, or run: {}oxikube cluster delete {name}", sudo())]

@@ -7,13 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use kubeadm::daemon;
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::{Cluster, LOG, Marker};
 use crate::progress::report;
 use crate::protocol::Request;
-use crate::{kubeconfig, real};
+use crate::{kubeconfig, real, rootless};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -31,8 +30,11 @@ impl Cluster {
     pub async fn delete(&self) -> Result<()> {
         let Some(_lock) = self.kill().await? else { return Ok(()) };
         self.remove_context(self.record().ok().and_then(|record| record.kubeconfig));
-        // A partly deleted cluster must not start. On a full disk, deleting matters more.
-        _ = self.mark(Marker::Incomplete);
+        // Without it, a partly deleted cluster cannot start.
+        node_state::layout::remove(&self.kubeconfig())?;
+        if !rustix::process::geteuid().is_root() && self.directory.join("nodes").exists() {
+            rootless::purge_in_child(self)?;
+        }
         self.remove_files().with_context(|| format!("cannot remove {}", self.directory.display()))
     }
 
@@ -63,14 +65,18 @@ impl Cluster {
         }
         if let Some(record) = self.record().ok().filter(|record| record.spec.kind.is_real()) {
             namespaces::remove_cgroups(&real::cgroup_prefix(record.id))?;
+            rootless::Cgroups::of(self).remove();
         }
         Ok(Some(log))
     }
 
     fn kill_supervisor(&self) {
-        let Some(pid) = daemon::running(&self.pid_file(), "oxikube") else { return };
+        let Some(pid) = fs::read_to_string(self.pid_file()).ok().and_then(|text| Pid::from_raw(text.trim().parse::<i32>().ok()?.max(0)))
+        else {
+            return;
+        };
         let arguments = fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
-        if arguments.ends_with(&format!("\0supervise\0{}\0", self.name)) {
+        if arguments.ends_with(&format!("\0cluster\0supervise\0{}\0", self.name)) {
             // It may have exited meanwhile.
             _ = kill_process(pid, Signal::KILL);
         }
@@ -82,7 +88,7 @@ impl Cluster {
         entries.sort_by_key(|entry| !entry.path().is_dir());
         for entry in entries {
             if entry.file_type()?.is_dir() {
-                fs::remove_dir_all(entry.path())?;
+                trash::remove(&entry.path()).map_err(std::io::Error::other)?;
             } else if entry.file_name() != LOG {
                 fs::remove_file(entry.path())?;
             }

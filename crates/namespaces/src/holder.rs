@@ -95,6 +95,10 @@ pub struct Handle {
 impl Handle {
     pub fn command(self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
+        // An ordinary user can only enter namespaces of their own user namespace, in which they are root.
+        if !rustix::process::geteuid().is_root() {
+            command.args(["--user", "--preserve-credentials"]);
+        }
         command.args(["--target", &self.pid.to_string()]).args(self.isolation.flags()).arg("--").arg(program).stdin(Stdio::null());
         command
     }

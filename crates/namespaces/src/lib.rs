@@ -1,5 +1,5 @@
 //! Several virtual hosts on one machine: sets of Linux namespaces, and a switch that connects them. Knows nothing of Kubernetes. Every call blocks
-//! and needs root.
+//! and needs root, at least of a user namespace.
 
 #![forbid(unsafe_code)]
 

@@ -116,6 +116,12 @@ fn main() -> ExitCode {
         // Real nodes are other machines. These would take the processor from the API server at each of its answers.
         host::turns::never_interrupt();
     }
+    if let Command::Cluster(command) = &cli.command
+        && let Err(error) = commands::cluster::before_threads(command)
+    {
+        eprintln!("Error: {error:#}");
+        return ExitCode::FAILURE;
+    }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.on_thread_park(allocator::trim_if_requested);
     let runtime = match runtime.enable_all().build() {

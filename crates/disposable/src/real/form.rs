@@ -17,7 +17,7 @@ use super::plan::{Plan, inside};
 use crate::cluster::Cluster;
 use crate::progress::Progress;
 use crate::real_spec::{Label, on_node};
-use crate::{defaults, engine, registry, settings, user};
+use crate::{defaults, engine, registry, rootless, settings, user};
 
 /// A hung Docker must not hold up a cluster that may not need it.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -92,6 +92,7 @@ fn configure(node: &Node, plan: &Plan<'_>, join: &Values) -> Result<()> {
     let files = [
         (config::FILE_NAME, &Some(settings::to_yaml(&values)?)),
         ("registries.yaml", &plan.spec.registries_text),
+        ("containerd.d/00-rootless.toml", &rootless::is_in_user_namespace().then(|| rootless::CONTAINERD_CONFIG.to_owned())),
         ("containerd.d/cluster.toml", &plan.spec.containerd_config),
     ];
     for (name, text) in files {

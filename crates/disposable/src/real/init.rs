@@ -101,7 +101,11 @@ fn create_files(root: &Path, name: &str, boot: &Boot) -> Result<()> {
 fn mount_all(root: &Path) -> Result<()> {
     // pivot_root needs a mount point. The remount clears the noexec, nosuid and nodev of a hardened /var.
     mount::mount_bind(root, root)?;
-    mount::mount_remount(root, MountFlags::BIND, "")?;
+    match mount::mount_remount(root, MountFlags::BIND, "") {
+        // In a user namespace those flags are locked.
+        Err(rustix::io::Errno::PERM) => {}
+        result => result?,
+    }
     bind(Path::new("/dev"), &root.join("dev"))?;
     for (path, kind, options) in
         [("proc", "proc", c""), ("sys", "sysfs", c""), ("run", "tmpfs", c"mode=755"), ("dev/shm", "tmpfs", c"mode=1777")]

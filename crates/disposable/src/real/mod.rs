@@ -12,5 +12,5 @@ mod start;
 pub use self::form::stored_settings;
 pub use self::node::{cgroup_prefix, command, data_directory, exec, save};
 pub use self::nodes::Nodes;
-pub use self::plan::{check_host, inside};
+pub use self::plan::{check_host, inside, search_path};
 pub use self::start::start;

@@ -9,7 +9,7 @@ use namespaces::Handle;
 use node_state::{Layout, layout};
 
 use super::init;
-use super::plan::{GATEWAY, GATEWAY_V6, Plan, inside};
+use super::plan::{GATEWAY, GATEWAY_V6, Plan, inside, search_path};
 use crate::cluster::Cluster;
 use crate::real_spec::{Mount, on_node};
 
@@ -120,7 +120,7 @@ pub fn command(handle: Handle, data: &Path, arguments: &[&str]) -> std::process:
 pub fn exec(handle: Handle, program: &OsStr) -> std::process::Command {
     let (mut command, layout) = (enter(handle, program), layout_of(layout::DATA.into()));
     command.stdin(std::process::Stdio::inherit()).envs(std::env::var_os("TERM").map(|value| ("TERM", value))).env("HOME", "/root");
-    command.env("PATH", format!("{}:{}", init::TOOLS, std::env::var("PATH").unwrap_or_default())).env("KUBECONFIG", layout.admin_conf());
+    command.env("PATH", format!("{}:{}", init::TOOLS, search_path().display())).env("KUBECONFIG", layout.admin_conf());
     command.env("CONTAINERD_ADDRESS", layout.containerd_socket()).env("CONTAINERD_NAMESPACE", "k8s.io");
     command.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", layout.containerd_socket().display()));
     command

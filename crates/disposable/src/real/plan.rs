@@ -1,5 +1,6 @@
 //! What a cluster of real nodes is built from: its parameters, its subnets and the host's programs.
 
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -36,11 +37,16 @@ pub struct Plan<'a> {
     pub config: Config,
 }
 
+/// `$PATH` for the nodes. That of an ordinary user may lack the directory of `nft`.
+pub fn search_path() -> OsString {
+    let mut path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    path.push(":/usr/local/sbin:/usr/sbin:/sbin");
+    path
+}
+
 pub fn check_host() -> Result<(), Error> {
-    if !rustix::process::geteuid().is_root() {
-        return Err(Error::NeedsRoot);
-    }
-    let missing = PROGRAMS.into_iter().find(|(program, _)| host::programs::find(program).is_none());
+    let is_installed = |program: &str| std::env::split_paths(&search_path()).any(|directory| directory.join(program).is_file());
+    let missing = PROGRAMS.into_iter().find(|(program, _)| !is_installed(program));
     missing.map_or(Ok(()), |(program, package)| Err(Error::MissingProgram { program, package }))
 }
 

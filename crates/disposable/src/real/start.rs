@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, Record};
 use crate::progress::Progress;
 use crate::real_spec::{RealSpec, on_node};
 use crate::spec::Kind;
-use crate::{kubeconfig, readiness, registry};
+use crate::{kubeconfig, readiness, registry, rootless};
 
 pub async fn start(
     cluster: &Cluster,
@@ -39,7 +39,7 @@ pub async fn start(
     if let Some(port) = spec.registry {
         registry::start(ports::listen((Ipv4Addr::LOCALHOST, port).into())?, cluster.directory.join("registry"), tasks)?;
     }
-    if let Err(error) = steps::process::leave_session() {
+    if let Some(Err(error)) = (!rootless::is_in_user_namespace()).then(steps::process::leave_session) {
         progress.say(format!("Warning: the cluster stays in this login session and may be killed at logout: {error}"));
     }
     let loopback = Loopback::new(plan);

@@ -12,7 +12,7 @@ use disposable::{Cluster, Destination, Error, Kind, Name};
 use kubelet::node::info::architecture;
 use steps::say;
 
-use super::cluster::{RegistryOptions, read_input};
+use super::cluster_spec::{RegistryOptions, read_input, translate};
 
 /// The release of kind whose interface this is. Scripts compare it.
 const VERSION: &str = "0.32.0";
@@ -246,7 +246,7 @@ async fn dispatch(Options { quiet, verbosity, command }: Options) -> Result<()> 
 async fn create(options: CreateOptions, verbosity: i32, log: Log) -> Result<()> {
     let config = options.config.filter(|path| !path.is_empty()).map(|path| read_input(Path::new(&path))).transpose()?;
     let (name, image) = (options.name.name.unwrap_or_default(), options.image.unwrap_or_default());
-    let Translation { name, mut spec, .. } = super::cluster::translate(config.as_deref(), &name, &image, options.wait.unwrap_or_default())?;
+    let Translation { name, mut spec, .. } = translate(config.as_deref(), &name, &image, options.wait.unwrap_or_default())?;
     spec.retain = options.retain;
     if let Kind::Real(real) = &mut spec.kind {
         options.registry.apply(real);

@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod certificate;
 pub mod cluster;
+mod cluster_spec;
 pub mod completion;
 pub mod config;
 pub mod dashboard;

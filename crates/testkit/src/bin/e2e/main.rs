@@ -95,6 +95,7 @@ type HostTest = (&'static str, fn(&Path) -> Result<()>);
 const HOST_TESTS: &[HostTest] = &[
     ("failures::up_names_the_cause", failures::run),
     ("disposable::as_kind", disposable::kind::run),
+    ("disposable::rootless_nodes", disposable::rootless::run),
     ("disposable::real_nodes", disposable::real::run),
     ("disposable::simulated_without_root", disposable::simulated::run),
     ("disposable::a_copy_is_isolated", disposable::copy::run),

@@ -4,6 +4,7 @@ pub mod copy;
 pub mod fidelity;
 pub mod kind;
 pub mod real;
+pub mod rootless;
 pub mod simulated;
 
 use std::fs;
