@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use node_state::Installation;
 use tokio::time::Instant;
 
 use crate::supervisor::{Exit, Supervisor};
@@ -22,17 +23,29 @@ impl StepDetector {
     }
 }
 
-pub fn start(supervisor: &Supervisor) {
-    let handle = supervisor.clone();
-    supervisor.keep("clock", move || watch(handle.clone()));
+pub fn start(node: &Installation, supervisor: &Supervisor) {
+    let (node, handle) = (node.clone(), supervisor.clone());
+    supervisor.keep("clock", move || watch(node.clone(), handle.clone()));
 }
 
-async fn watch(supervisor: Supervisor) {
-    let mut detector = StepDetector::default();
+async fn watch(node: Installation, supervisor: Supervisor) {
+    let (mut detector, mut is_due) = (StepDetector::default(), false);
     loop {
-        if detector.has_stepped_back(base::clock::now()) {
+        is_due |= detector.has_stepped_back(base::clock::now());
+        if is_due && can_start(&node) {
             supervisor.exit(Exit::Restart("the clock was set back".into()));
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// The new time may be the wrong one, and a daemon that fails to start would not see its correction.
+pub fn can_start(node: &Installation) -> bool {
+    let read = |name: &str| pki::files::read_required(&node.layout.pki().join(name));
+    if !node.is_control_plane() {
+        return read("ca.crt").is_ok_and(|ca_pem| steps::join::certificates::usable_client(node, &ca_pem).is_some());
+    }
+    // With an external CA, certificates cannot be reissued.
+    let fixed = if node.layout.pki().join("ca.key").exists() { "ca.crt" } else { "apiserver.crt" };
+    read(fixed).and_then(|pem| pki::Certificate::from_pem(&pem)?.check_time(base::clock::now())).is_ok()
 }

@@ -36,7 +36,7 @@ pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
     );
     if options.dry_run {
         say!("1. supersede the control planes at {original}, which stop serving and keep their data");
-        return Ok(());
+        return steps::backups::resume(&node, true);
     }
     layout::write_private(&node.layout.take_over_file(), epoch.number.to_string().as_bytes())?;
     let applied = tokio::time::timeout(TIMEOUT, async {
@@ -48,5 +48,5 @@ pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
     layout::remove(&node.layout.take_over_file())?;
     applied.context("the daemon has not stored the change; see `oxikube status`")?;
     say!("This cluster now supersedes the one at {original}. To move a worker here, run the command from `oxikube token` on it.");
-    Ok(())
+    steps::backups::resume(&node, false)
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use client::Client;
 use node_state::epoch::{Epoch, Fence, Record, State, includes};
 use node_state::report::Check;
-use node_state::{Installation, layout, notes};
+use node_state::{Installation, layout};
 use parking_lot::RwLock;
 use steps::epoch::peers::{self, Statement};
 use steps::epoch::rules::{self, Verdict};
@@ -100,7 +100,7 @@ impl Guard {
         let must_detach = epoch.state != State::Active && epoch.former_workers.is_none();
         let workers = if must_detach { Some(copy::detach(admin, node).await.context("detaching the original's nodes")?) } else { None };
         self.update(engine, |epoch| epoch.former_workers = epoch.former_workers.take().or(workers)).await;
-        advice(&epoch).iter().for_each(|text| notes::tell(&node.layout, text));
+        advice(&epoch).iter().for_each(|text| tracing::warn!("{text}"));
         let (engine, admin) = (engine.clone(), admin.clone());
         self.supervisor.clone().keep(COMPONENT, move || self.clone().run(engine.clone(), admin.clone()));
         Ok(())

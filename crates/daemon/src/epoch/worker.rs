@@ -12,7 +12,7 @@ use steps::epoch::peers::{self, Statement};
 use steps::epoch::rules;
 
 use super::{COMPONENT, record};
-use crate::clock_watch::StepDetector;
+use crate::clock_watch::{StepDetector, can_start};
 use crate::supervisor::{Exit, Supervisor};
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ async fn follow(node: Arc<Installation>, client: Client, supervisor: Supervisor)
         match response {
             Ok(None) => {}
             Ok(Some(statement)) if is_own(&statement.epoch) => {
-                if clocks.entry(statement.server).or_default().has_stepped_back(statement.time) {
+                if clocks.entry(statement.server).or_default().has_stepped_back(statement.time) && can_start(&node) {
                     supervisor.exit(Exit::Restart("the control plane's clock was set back".into()));
                 }
                 adopt(&node, &known, &statement);

@@ -87,7 +87,7 @@ async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut
     let since = base::clock::now();
     steps::permissions::enforce(&node.layout, node.has_managed_runtime())?;
     crate::address_watch::follow(node, supervisor)?;
-    crate::clock_watch::start(supervisor);
+    crate::clock_watch::start(node, supervisor);
     let client = match node.is_control_plane() {
         true => control_plane::start(node, supervisor, datastore).await?,
         false => worker::start(node, supervisor).await?,

@@ -67,6 +67,7 @@ pub async fn print_summary(node: &Installation, steps: &[Step]) -> Result<()> {
         say!("\nThis host is node {} of the cluster at {}. To remove it: {}", node.name(), node.endpoint()?, hint("leave"));
         return Ok(());
     }
+    steps::epoch::advice(&steps::epoch::last_known(node)).iter().for_each(|advice| say!("\nWarning: {advice}"));
     shortcut::offer(&node.layout);
     say!("\nYour cluster is ready. To use it:\n\n{}", hints::first_use(&node.layout));
     if node.config.dashboard {
