@@ -1,5 +1,6 @@
 //! `oxikube cluster`.
 
+pub mod action;
 pub mod copy;
 pub mod fidelity;
 pub mod kind;
