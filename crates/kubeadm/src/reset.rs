@@ -281,23 +281,11 @@ fn remove_logs(root: &Root) -> Result<()> {
 }
 
 fn remove_folder(folder: &Path) -> Result<()> {
-    // A link to another disk stays, and what is behind it goes.
-    if folder.is_symlink() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten() {
-            let entry = entry?;
-            let path = entry.path();
-            let removed = if entry.file_type()?.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-            removed.with_context(|| format!("removing {}", path.display()))?;
-        }
-        return Ok(());
+    // A link to another disk, or a disk of its own, stays and is emptied.
+    if folder.is_symlink() || host::mounts::is_mount_point(folder)? {
+        return std::fs::read_dir(folder).into_iter().flatten().try_for_each(|entry| Ok(trash::remove(&entry?.path())?));
     }
-    // One that is a disk of its own stays, empty.
-    let is_emptied = || std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
-    match std::fs::remove_dir_all(folder) {
-        Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy && is_emptied() => Ok(()),
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error).with_context(|| format!("removing {}", folder.display())),
-        _ => Ok(()),
-    }
+    Ok(trash::remove(folder)?)
 }
 
 /// Unmounts what is mounted below `folder`, deepest first.

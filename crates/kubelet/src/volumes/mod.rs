@@ -353,7 +353,7 @@ fn remove_volumes(root: &Path, pod_uid: &str) -> io::Result<()> {
     unmount_all(&folder)?;
     // A mount that was begun long ago may come through at this moment: only an empty folder goes, and with it the place for that mount.
     remove_levels(&paths::volume(root, pod_uid, nfs::PLUGIN, ""), 1)?;
-    gone(&volumes, std::fs::remove_dir_all(&volumes))?;
+    trash::remove(&volumes).map_err(io::Error::other)?;
     remove_levels(&exclusive::directory(root, pod_uid), 1)
 }
 

@@ -181,10 +181,8 @@ impl Worker {
 fn remove_dirs(context: &Context, pod: &Pod) {
     let logs = sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod);
     for folder in [paths::pod(&context.settings.root_dir, uid(pod)), logs] {
-        match std::fs::remove_dir_all(&folder) {
-            Ok(()) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(folder = %folder.display(), %error, "cannot remove a pod's directory"),
+        if let Err(error) = trash::remove(&folder) {
+            tracing::warn!(%error, "cannot remove a pod's directory");
         }
     }
 }

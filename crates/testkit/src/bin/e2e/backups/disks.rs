@@ -72,10 +72,24 @@ pub fn separate(binary: &Path) -> Result<()> {
     node.down_keeping_data().map(drop)
 }
 
+/// Deeper than a recursive removal has stack or descriptors for.
+fn a_deep_empty_dir_is_removed(node: &Cluster) -> Result<()> {
+    let pod = crate::manifests::sleeper("deep", "  volumes: [{name: deep, emptyDir: {}}]");
+    node.apply(&(pod + "    volumeMounts: [{name: deep, mountPath: /deep}]\n"))?;
+    node.wait_ready("deep", LIMIT_S)?;
+    shell(node, "cd data/kubelet/pods/*/volumes/*empty-dir/deep; perl -e 'mkdir q(d) and chdir q(d) or die $! for 1..50000'")?;
+    node.kubectl(&["delete", "pod", "deep", "--wait=false"])?;
+    eventually("the emptyDir is removed", || {
+        shell(node, "tail -3 data/oxikube.log >&2; test ! -e data/kubelet/pods/*/volumes/*empty-dir/deep")
+    })
+    .map(drop)
+}
+
 pub fn trash(binary: &Path) -> Result<()> {
     let lans = Lans::new(1)?;
     let node = node(binary, &lans)?;
     node.start(&["--secrets-encryption"])?;
+    a_deep_empty_dir_is_removed(&node)?;
     node.kubectl(&["create", "secret", "generic", "kept", "--from-literal=a=b"])?;
     node.apply(&format!("{DATABASE}---\n{}", crate::manifests::sleeper("bystander", "")))?;
     node.wait_ready("database", LIMIT_S)?;
