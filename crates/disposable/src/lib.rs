@@ -33,6 +33,7 @@ mod teardown;
 pub mod tools;
 mod user;
 
+pub use self::settings::resolve_config;
 pub use cluster::Cluster;
 pub use create::{create, start};
 pub use error::Error;

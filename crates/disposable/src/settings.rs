@@ -16,6 +16,15 @@ pub fn is_in(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|known| known == name)
 }
 
+/// Merges the drop-ins of the file into its text, which is what a cluster keeps. Returns warnings about k3s' keys.
+pub fn resolve_config(spec: &mut Spec) -> Result<Vec<String>> {
+    let (Some(path), Some(text)) = (&spec.config, &mut spec.config_text) else { return Ok(Vec::new()) };
+    let mut sources = Sources { text: text.clone(), path: Some(path.clone()), ..Sources::default() };
+    sources.read_drop_ins(path)?;
+    *text = to_yaml(&sources.values()?)?;
+    Ok(sources.warnings()?)
+}
+
 pub fn load(spec: &Spec) -> Result<Values> {
     let in_file = || spec.config.as_deref().map(pki::files::read_required);
     let Some(text) = spec.config_text.clone().map(Ok).or_else(in_file).transpose()? else { return Ok(Values::default()) };

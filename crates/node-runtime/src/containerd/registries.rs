@@ -54,7 +54,7 @@ struct Tls {
     ca_file: String,
     cert_file: String,
     key_file: String,
-    insecure_skip_verify: bool,
+    insecure_skip_verify: Option<bool>,
 }
 
 #[derive(PartialEq, Deserialize)]
@@ -151,7 +151,8 @@ impl Registries {
         if !unknown.is_empty() {
             return Err(ConfigError::file(&path, Invalid::UnknownKeys(unknown)));
         }
-        let mut registries: Self = yaml::read(&text).map_err(|message| ConfigError::file(&path, without_values(&message)))?;
+        let mut registries: Self = yaml::read(&text)
+            .map_err(|message| ConfigError::file(&path, without_values(&message) + &node_state::config::syntax_hint(&text)))?;
         registries.validate(&layout.config).map_err(|cause| ConfigError::file(&path, cause))?;
         Ok(registries)
     }
@@ -250,7 +251,7 @@ impl Registries {
             table["client"] = json!([[tls.cert_file, tls.key_file]]);
         }
         // A registry with its own entry, and so perhaps with credentials, is verified unless that entry says otherwise.
-        if tls.insecure_skip_verify && (tls_of(host).is_some() || of(host).next().is_none()) {
+        if tls.insecure_skip_verify == Some(true) && (tls_of(host).is_some() || of(host).next().is_none()) {
             table["skip_verify"] = json!(true);
         }
         table

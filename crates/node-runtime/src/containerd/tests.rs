@@ -31,7 +31,7 @@ configs:
   docker.io:
     auth: {username: 007, password: "a\"\nb"}
   z.example:
-    tls: {ca_file: ca.pem, cert_file: , key_file: }
+    tls: {ca_file: ca.pem, cert_file: , key_file: , insecure_skip_verify: }
 "#;
     let generated = generate(&[("registries.yaml", text), ("ca.pem", "")]).unwrap();
     let hub = &generated.hosts["docker.io"];

@@ -48,14 +48,6 @@ pub fn read_text(path: &Path) -> Result<Option<String>, Error> {
 }
 
 impl Sources {
-    /// A file that must exist, with its drop-ins.
-    pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = read_text(path)?.ok_or_else(|| Error::Read(path.to_owned(), rustix::io::Errno::NOENT.into()))?;
-        let mut sources = Self { text, path: Some(path.to_owned()), ..Self::default() };
-        sources.read_drop_ins(path)?;
-        Ok(sources)
-    }
-
     /// A removed file takes its settings with it. A truncated file or a missing directory does not: that could turn encryption off.
     pub fn read_drop_ins(&mut self, config_file: &Path) -> Result<(), Error> {
         let directory = directory(config_file);

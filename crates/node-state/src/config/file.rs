@@ -35,7 +35,8 @@ fn documents(lines: &[&str]) -> Result<Vec<(Range<usize>, Value)>, Located> {
         // Padding makes the parser's line numbers those of the file.
         let content = part.iter().map(|line| if line.starts_with("%YAML") || line.trim().is_empty() { "" } else { line });
         let text = content.fold("\n".repeat(start), |text, line| text + line + "\n");
-        let value = document(&text).map_err(|error| (error.line.min(start + part.len()), Problem::Syntax(error.problem.to_string())))?;
+        let value = document(&text)
+            .map_err(|error| (error.line.min(start + part.len()), Problem::Syntax(error.problem.to_string() + &syntax_hint(&text))))?;
         if !value.is_null() {
             documents.push((start..start + part.len(), value));
         }
@@ -145,4 +146,18 @@ fn entry(name: &str, value: &Value) -> String {
         Value::Array(items) if !items.is_empty() => items.iter().fold(format!("{name}:\n"), |text, item| format!("{text}  - {item}\n")),
         _ => format!("{name}: {value}\n"),
     }
+}
+
+/// What to add to a syntax error in `text`, whose cause may be invisible or lines away from where the parser stops.
+pub fn syntax_hint(text: &str) -> String {
+    let hint = |(at, line): (usize, &str)| {
+        let cause = match line.split('#').next()? {
+            code if code.contains('\u{a0}') => "has a no-break space",
+            code if code.trim_start_matches(' ').starts_with('\t') => "is indented with a tab",
+            code if code.starts_with("```") => "is a Markdown fence",
+            _ => return None,
+        };
+        Some(format!(" (line {} {cause})", at + 1))
+    };
+    text.lines().enumerate().find_map(hint).unwrap_or_default()
 }

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use self::drop_ins::{DropIn, read_text};
+pub use self::file::syntax_hint;
 pub use self::keys::*;
 pub use self::per_family::{OfFamily, PerFamily};
 pub use self::values::{Values, arg_name};

@@ -51,6 +51,7 @@ fn errors_name_the_line_and_the_nearest_key() {
         ("wait: 1\n\nkubelet-args: []", "config.yaml:3: unknown key \"kubelet-args\"; did you mean \"kubelet-arg\"?"),
         ("---\ntls-sans: a", "config.yaml:2: unknown key \"tls-sans\"; did you mean \"apiserver-cert-extra-sans\"?"),
         ("v: 1\nkubelet-port: 70000", "config.yaml:2: invalid value for kubelet-port"),
+        ("v:\u{a0}1\nwait: 2", "line 1 has a no-break space"),
         ("disable: dns", "expected one of `coredns`"),
         ("apiVersion: oxikube.io/v9", "unsupported apiVersion"),
         ("v: 1\n---\nkind: Pod", "config.yaml:3: unknown kind"),
@@ -115,7 +116,8 @@ fn drop_ins_replace_or_append_and_flags_edit_them() {
     write("config.yaml.d/1.yaml", "# kept\ntls-san+: b\nnode-label: [b=2]\ndisable: coredns\nwait: 2");
     write("config.yaml.d/2.yml", "v: 3");
     write("config.yaml.d/3.yaml~", "?");
-    let mut sources = Sources::read(&main).unwrap();
+    let mut sources = sources(&read_text(&main).unwrap().unwrap());
+    sources.read_drop_ins(&main).unwrap();
     let config = sources.config().unwrap();
     assert_eq!(
         json!([config.apiserver_cert_extra_sans, config.node_label, config.disable]),

@@ -124,6 +124,8 @@ impl Options {
             ensure!(is_plain, "kind's configuration file cannot be used with --nodes, --control-planes, --simulated or --from");
             let translated = translate(Some(text), name, "", Duration::ZERO)?.spec;
             spec = Spec { context: None, api_address: self.api_address.or(translated.api_address), ..translated };
+        } else {
+            disposable::resolve_config(&mut spec)?.iter().for_each(|warning| eprintln!("Warning: {warning}"));
         }
         if let Kind::Real(real) = &mut spec.kind {
             self.real.apply(real)?;
