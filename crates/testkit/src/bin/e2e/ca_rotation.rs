@@ -35,7 +35,6 @@ pub fn run(binary: &Path) -> Result<()> {
         (bundle.matches("BEGIN").count() == 2).then_some(()).context("it has one")
     })?;
     check_with(&[&plane], &worker, "worker", &["--skip-node=absent"])?;
-    std::fs::remove_file(absent.host.path("config").join("kubelet.conf"))?;
     plane.kubectl(&["delete", "node", "absent"])?;
     join(&plane, &absent, "absent")?;
     wait::until(TIMEOUT, "its kubelet is reachable", || plane.kubectl(&["get", "--raw", "/api/v1/nodes/absent/proxy/healthz"]))?;

@@ -108,6 +108,8 @@ const HOST_TESTS: &[HostTest] = &[
     ("backups::a_drill_leaves_production_alone", backups::drill::run),
     ("backups::volumes_on_their_own_disk", backups::disks::separate),
     ("backups::the_trash_yields_before_pods", backups::disks::trash),
+    ("backups::drills_and_clones", backups::copies::run),
+    ("backups::rotation_and_clocks", backups::rotation::run),
     ("backups::lost_quorum", backups::quorum::run),
     ("images::repair_after_a_power_cut", image_store::repair),
     ("images::shared_with_all_nodes", image_store::sharing),

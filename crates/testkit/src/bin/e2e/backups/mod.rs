@@ -1,9 +1,11 @@
 //! Backup and restore of a cluster with a worker: in place, after the loss of the control plane's host, and at another address.
 
+pub mod copies;
 pub mod disks;
 pub mod drill;
 pub mod migration;
 pub mod quorum;
+pub mod rotation;
 mod s3;
 
 use std::fs;
