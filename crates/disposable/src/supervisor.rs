@@ -21,7 +21,7 @@ use crate::spec::Kind;
 use crate::{kubeconfig, real, settings, simulated};
 
 enum Running {
-    Real(real::Nodes),
+    Real(Box<real::Nodes>),
     Simulated(Status),
 }
 
@@ -88,8 +88,8 @@ async fn start(cluster: &Cluster, tasks: &Tasks, progress: &Progress) -> Result<
     base::logging::init(Config::from_values(&values)?.verbosity.into());
     record.spec.api_address = Some(api_address(cluster, record.spec.api_address(), progress));
     Ok(match &record.spec.kind {
-        Kind::Real(spec) => Running::Real(real::start(cluster, &record, spec, values, tasks, progress).await?),
-        Kind::Simulated | Kind::Copy(_) => Running::Simulated(simulated::start(cluster, &record.spec, values, tasks, progress).await?),
+        Kind::Real(spec) => Running::Real(real::start(cluster, &record, spec, values, tasks, progress).await?.into()),
+Kind::Simulated | Kind::Copy(_) => Running::Simulated(simulated::start(cluster, &record.spec, values, tasks, progress).await?),
     })
 }
 

@@ -135,7 +135,9 @@ async fn replace(call: &mut Call, bytes: &Bytes) -> Result<Option<Entry>, Status
     Ok(None)
 }
 
-fn whole_object(call: &mut Call, bytes: &Bytes) -> Result<Option<(Box<dyn Object>, Ownership)>, StatusError> {
+type Submitted = (Box<dyn Object>, Ownership);
+
+fn whole_object(call: &mut Call, bytes: &Bytes) -> Result<Option<Submitted>, StatusError> {
     let (manager, validation) = (call.field_manager(), Validation::of(call)?);
     if call.verb != "patch" {
         let object = body::object(call, bytes)?;

@@ -130,8 +130,6 @@ pub fn create_private(directory: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use node_state::layout;
-
     use super::*;
 
     #[test]
