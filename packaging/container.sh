@@ -9,7 +9,7 @@ ready=/tmp/.oxikube-ready
 fail() { echo "Error: $*" >&2; exit 1; }
 
 # CAP_NET_ADMIN and CAP_SYS_ADMIN.
-is_privileged() { [ $((0x$(sed -n 's/^CapEff:\s*//p' /proc/self/status) & 0x201000)) = $((0x201000)) ]; }
+is_privileged() { [ $((0x$(sed -n 's/^CapBnd:\s*//p' /proc/self/status) & 0x201000)) = $((0x201000)) ]; }
 
 serve() {
     [ -z "${OXIKUBE_TOKEN:-}" ] || printf %s "$OXIKUBE_TOKEN" | grep -Eqxz '[a-z0-9]{6}\.[a-z0-9]{16}' ||
@@ -23,7 +23,7 @@ serve() {
         set -- --simulated "$@"
         ;;
     esac
-    echo "Starting a simulated cluster: pods become Ready but run nothing. Real pods need --privileged and the root user."
+    echo "Starting a simulated cluster: pods become Ready but run nothing. Real pods need --privileged --user 0."
     exec tini -s -e 143 -- oxikube cluster run --api-address 0.0.0.0:6443 "$@" -- $self follow-simulated
 }
 
@@ -35,6 +35,7 @@ follow_simulated() {
 
 # Does not return.
 serve_real() {
+    [ "$(id -u)" = 0 ] || fail "real pods need root. Add --user 0, or run: serve --simulated"
     echo "Starting a cluster with real pods."
     # As after a reboot, a restarted container must not find its old sockets and process IDs.
     for directory in /run/oxikube /run/containerd /run/netns; do mount --mkdir -t tmpfs -o mode=711 tmpfs $directory; done
