@@ -89,7 +89,7 @@ async fn start(cluster: &Cluster, tasks: &Tasks, progress: &Progress) -> Result<
     record.spec.api_address = Some(api_address(cluster, record.spec.api_address(), progress));
     Ok(match &record.spec.kind {
         Kind::Real(spec) => Running::Real(real::start(cluster, &record, spec, values, tasks, progress).await?.into()),
-Kind::Simulated | Kind::Copy(_) => Running::Simulated(simulated::start(cluster, &record.spec, values, tasks, progress).await?),
+        Kind::Simulated | Kind::Copy(_) => Running::Simulated(simulated::start(cluster, &record.spec, values, tasks, progress).await?),
     })
 }
 
