@@ -52,6 +52,7 @@ impl Running {
     fn wait(&mut self, mut should_stop: impl FnMut() -> bool) -> Result<Option<bool>> {
         let started = wait::now();
         while !should_stop() {
+            crate::cancel::check()?;
             if let Some(status) = self.child.try_wait()? {
                 return Ok(Some(status.success()));
             }

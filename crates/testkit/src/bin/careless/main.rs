@@ -2,6 +2,7 @@
 //! docs/contributing/careless-operator.md.
 
 mod api;
+mod cancel;
 mod commands;
 mod invariants;
 mod model;
@@ -63,6 +64,7 @@ struct Options {
 fn main() -> Result<ExitCode> {
     let mut options = Options::parse();
     ensure!(rustix::process::geteuid().is_root(), "this test needs root: it creates namespaces and runs containers");
+    cancel::on_signals()?;
     let staging = tempfile::Builder::new().prefix("oxi-careless-").tempdir()?;
     options.binary = stage(&options.binary, staging.path().join("current"))?;
     options.older = options.older.map(|older| stage(&older, staging.path().join("older"))).transpose()?;
@@ -78,6 +80,7 @@ fn main() -> Result<ExitCode> {
             });
         }
     });
+    cancel::check()?;
     let failed = failed.into_inner();
     println!(
         "careless operator: {} of {} sequences passed; traces in {}",
@@ -95,7 +98,7 @@ fn stage(binary: &Path, copy: PathBuf) -> Result<PathBuf> {
 }
 
 fn passes(options: &Options, seed: u64) -> bool {
-    for attempt in 0..=options.retries {
+    for attempt in (0..=options.retries).take_while(|_| cancel::check().is_ok()) {
         let started = testkit::wait::now();
         match play(options, seed) {
             Ok(steps) => {
@@ -105,6 +108,7 @@ fn passes(options: &Options, seed: u64) -> bool {
                 }
                 return true;
             }
+            Err(_) if cancel::check().is_err() => {}
             Err(error) if attempt < options.retries => println!("retrying seed {seed}: {error:#}"),
             Err(error) => println!("FAILED: careless operator, seed {seed}: {error:#}"),
         }

@@ -216,7 +216,9 @@ impl<'a> World<'a> {
         Api::of(&self.hosts.iter().find(|host| host.is_serving()).context("no control plane is running")?.machine)
     }
 
-    pub fn eventually<T>(&self, what: &str, check: impl FnMut() -> Result<T>) -> Result<T> {
-        testkit::wait::until(self.options.timeout, what, check)
+    pub fn eventually<T>(&self, what: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
+        testkit::wait::until(self.options.timeout, what, || {
+            crate::cancel::check().map_or_else(|cancelled| Ok(Err(cancelled)), |()| check().map(Ok))
+        })?
     }
 }

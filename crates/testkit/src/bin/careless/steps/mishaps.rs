@@ -112,7 +112,7 @@ pub fn is_superseded(host: &Host) -> bool {
     matches!(host.role, Role::Superseded { .. })
 }
 
-/// The control planes that were given up boot with their old data. The operator notices, and wipes them.
+/// The control planes that were given up boot with their old data. The operator notices, and wipes or rejoins them.
 pub fn old_members_return(world: &mut World) -> Result<()> {
     let returning = world.all(is_superseded);
     returning.iter().try_for_each(|host| world.boot(*host))?;
@@ -125,5 +125,24 @@ pub fn old_members_return(world: &mut World) -> Result<()> {
         world.ensure_booted(host)?;
     }
     world.check_cluster()?;
-    returning.into_iter().try_for_each(|host| membership::wipe(world, host))
+    for host in returning {
+        if world.chance(35) && world.all_control_planes_run() && !world.cluster.is_rotating {
+            join_with_old_data(world, host)?;
+        } else {
+            membership::wipe(world, host)?;
+        }
+    }
+    Ok(())
+}
+
+fn join_with_old_data(world: &mut World, host: usize) -> Result<()> {
+    let mut line = membership::join_command(world, Role::ControlPlane)?;
+    if world.has(|other| other.is_node() && other.name == world.hosts[host].name) {
+        world.hosts[host].name = world.unique("node");
+        line = format!("{line} --node-name {}", world.hosts[host].name);
+    }
+    // Its pod went with its Node, or is about to.
+    world.cluster.workloads.remove(&world.hosts[host].name);
+    world.hosts[host].role = Role::ControlPlane;
+    world.start_with(host, &line)
 }
