@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use crate::probe;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 const ADVICE: Advice = Advice { line: "oxikube token", status: "oxikube status" };
 /// Cluster-wide settings that workers need besides kubeadm's. Every node and bootstrap token can read them.
 const FOR_NODES: &[&str] = &["disable"];
@@ -91,6 +92,18 @@ pub async fn discover(request: &Config, url: &str, new_name: Option<&str>) -> Re
         None => by_token(request, url).await?,
     };
     inspect(verified, new_name).await.map_err(|error| vec![error])
+}
+
+/// The first control plane restarts when a second one begins to join. A repeated or a concurrent join must not fail on that.
+pub(super) async fn wait_for_restart(request: &Config, url: &str) {
+    let Some(token) = request.token.as_ref().and_then(|token| token.parse().ok()).filter(|_| request.control_plane) else { return };
+    let (started, mut progress) = (base::clock::monotonic(), Some("Waiting for the API server, which may be restarting."));
+    while cluster_info(url, &token, ADVICE).await.is_err() && started.elapsed() < RESTART_TIMEOUT {
+        if let Some(text) = progress.take() {
+            say!("{text}");
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
 }
 
 async fn by_token(request: &Config, url: &str) -> Result<Believed, Vec<anyhow::Error>> {

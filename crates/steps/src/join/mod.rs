@@ -29,6 +29,7 @@ pub async fn prepare(node: &mut Installation, url: &str) -> Result<Found, Vec<an
             "--control-plane and --certificate-key must be set together; `oxikube token --control-plane` prints the whole command"
         ));
     }
+    discovery::wait_for_restart(&node.config, url).await;
     match discovery::discover(&node.config, url, (!was_member).then_some(node.name())).await {
         Ok(found) => {
             if was_member {
@@ -72,4 +73,25 @@ fn inherit(node: &mut Installation, found: &Found, url: &str) -> Result<()> {
     node.identity.cluster_id = found.settings.id.clone();
     node.identity.joined = Some(Joined { endpoint: found.endpoint.clone(), server: url.to_owned(), members: Vec::new() });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_control_plane_waits_for_an_api_server_that_is_restarting() {
+        let (directory, listener) = (tempfile::tempdir().unwrap(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (mut node, url) = (Installation::example(directory.path(), ""), format!("https://{}", listener.local_addr().unwrap()));
+        (node.config.control_plane, node.config.token) = (true, Some("abcdef.0123456789abcdef".into()));
+        let hangs_up = async {
+            for _ in 0..4 {
+                drop(listener.accept().await);
+            }
+        };
+        tokio::select! {
+            () = hangs_up => {}
+            result = prepare(&mut node, &url) => panic!("it gave up: {:?}", result.err()),
+        }
+    }
 }

@@ -58,7 +58,9 @@ pub async fn standing(node: &Installation, request: &Config, url: Option<&str>) 
         client::servers::unpin(&node.endpoint()?);
         return Ok(Standing::Clone);
     }
-    if !is_superseded && is_current(node, url).await? {
+    if is_superseded {
+        discovery::wait_for_restart(request, url).await;
+    } else if is_current(node, url).await? {
         return Ok(unchanged);
     }
     let found = match discover(node, request, url).await {
