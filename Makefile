@@ -108,6 +108,7 @@ test-stages:
 	cargo run --package xtask -- test
 	scripts/dashboard unit
 	$(MAKE) e2e runtimes
+	$(MAKE) careless SEED=4,7,8
 
 # The end-to-end tests start real clusters in network namespaces of their own, so they run beside a cluster on the host.
 e2e: build

@@ -19,6 +19,7 @@ jobs:
           - make sim
           - make sim-cluster
           - make upgrade-test
+          - make careless SEEDS=100 PREVIOUS=91e820a
           - apt-get update && make vm-test
           - rustup target add aarch64-unknown-linux-gnu && make arm64-test
           - rustup toolchain install nightly && cargo install --locked cargo-fuzz && make fuzz
