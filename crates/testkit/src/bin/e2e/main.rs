@@ -34,6 +34,7 @@ mod image_store;
 mod images;
 mod ingress;
 mod ingress_workers;
+mod inputs;
 mod jobs;
 mod kubeadm;
 mod kubeadm_planes;
@@ -114,6 +115,7 @@ const HOST_TESTS: &[HostTest] = &[
     ("images::repair_after_a_power_cut", image_store::repair),
     ("images::shared_with_all_nodes", image_store::sharing),
     ("images::registries_and_runtimes", registries::run),
+    ("inputs::k3s_files_defaults_and_secrets", inputs::run),
     ("guides::commands", guides::run),
     ("daemon::notifies_and_rotates_its_log", daemon::run),
     ("dashboard::in_a_browser", dashboard::run),
