@@ -52,7 +52,10 @@ pub fn run(binary: &Path) -> Result<()> {
     first.apply(&manifests::sleeper("last", "  nodeName: two"))?;
     first.wait_ready("last", 40)?;
     a_removed_member_can_leave(first, second)?;
-    [first, worker].into_iter().try_for_each(|machine| machine.down().map(drop))
+    // It gets only the new service account key, and must decrypt the cluster-wide settings with that.
+    join(third, output(first.oxikube("token").arg("--control-plane").args(first.place()))?.trim(), NAMES[2])
+        .context("after the rotation")?;
+    [third, first, worker].into_iter().try_for_each(|machine| machine.down().map(drop))
 }
 
 fn a_removed_member_can_leave(staying: &Cluster, leaving: &Cluster) -> Result<()> {
