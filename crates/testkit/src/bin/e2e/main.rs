@@ -135,6 +135,7 @@ const HOST_TESTS: &[HostTest] = &[
     ("minimal_root::pods_run", minimal_root::run),
     ("disposable::replaces_kwok_and_envtest", disposable::fidelity::run),
     ("disposable::sudo_keeps_the_kubeconfig", disposable::action::sudo),
+    ("disposable::github_action", disposable::action::run),
     ("ownership::commands_touch_only_their_own", ownership::commands),
     ("ownership::unapplied_edits", ownership::edits),
     ("packages::build_and_install", packages::run),

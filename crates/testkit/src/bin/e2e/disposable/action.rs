@@ -1,9 +1,10 @@
-//! Real sudo, as the unprivileged user of a CI runner.
+//! The GitHub Action's script and real sudo, as the unprivileged user of a CI runner.
 
+use std::fs;
 use std::path::Path;
 
-use anyhow::{Result, ensure};
-use testkit::host::output;
+use anyhow::{Context, Result, ensure};
+use testkit::host::{fails_with, output};
 use testkit::workstation::{NOBODY, Workstation};
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -42,6 +43,19 @@ impl Runner {
         command.envs(files.map(|(name, file)| (name, user.home.join(file))));
         output(command.env("OXIKUBE", user.host.path("oxikube")).env("OXIKUBE_CLUSTERS_DIR", self.0.user(0).clusters()))
     }
+
+    /// Runs the step of action.yml, with its defaults and variables. The shell expands the inputs.
+    fn action(&self, inputs: &[(&str, &str)]) -> Result<String> {
+        let action = yaml::value(&fs::read_to_string(Path::new(REPOSITORY).join("action.yml"))?).map_err(anyhow::Error::msg)?;
+        let (step, mut script) = (&action["runs"]["steps"][0], String::new());
+        for (variable, expression) in step["env"].as_object().context("no env")? {
+            let name = expression.as_str().context("no expression")?.trim_start_matches("${{ inputs.").trim_end_matches(" }}");
+            let value =
+                inputs.iter().find(|(given, _)| *given == name).map(|(_, value)| *value).or(action["inputs"][name]["default"].as_str());
+            script += &format!("{variable}=\"{}\" ", value.unwrap_or_default());
+        }
+        self.step(&(script + step["run"].as_str().context("no script")?))
+    }
 }
 
 pub fn sudo(binary: &Path) -> Result<()> {
@@ -52,4 +66,26 @@ pub fn sudo(binary: &Path) -> Result<()> {
     let printed = Runner::new(binary)?.step(script)?;
     ensure!(printed.lines().last() == Some("oxikube-dev"), "kubectl is still on the previous cluster: {printed}");
     Ok(())
+}
+
+pub fn run(binary: &Path) -> Result<()> {
+    let (runner, source) = (Runner::new(binary)?, ("source", "$OXIKUBE"));
+    fails_with(runner.action(&[]), "Set the input source")?;
+    fails_with(runner.action(&[("source", "absent")]), "cannot fetch")?;
+    fails_with(runner.action(&[source, ("registry", "yes")]), "true or false")?;
+    let printed = runner.action(&[source, ("install_only", "true"), ("version", "v0.31.0")])?;
+    ensure!(printed.contains("input version is ignored") && runner.step("kind get clusters")?.is_empty(), "{printed}");
+    runner
+        .step("echo '{kind: Cluster, apiVersion: kind.x-k8s.io/v1alpha4, nodes: [{role: control-plane, labels: {a: b}}]}' >'my config'")?;
+    fails_with(runner.step("kind create cluster --config <(sed s/labels/unheardOf/ 'my config')"), "unheardOf")?;
+    runner.action(&[source, ("config", "my config"), ("node_image", "kindest/node:v1.36.1"), ("registry", "true")])?;
+    let printed =
+        runner.step(r#"kubectl --context kind-chart-testing get nodes -l a=b; . ./output; curl -fsS "http://$LOCAL_REGISTRY/v2/""#)?;
+    ensure!(printed.contains("chart-testing-control-plane"), "{printed}");
+    // "not found" is the registry's own response, so the node has reached it by its name.
+    runner.step(
+        r#". ./output; kubectl run app --image "$LOCAL_REGISTRY/app:1"
+        timeout 180 sh -c 'until kubectl get events | grep "Failed to pull"; do sleep 1; done' >event; cat event; grep "app:1: not found" event"#,
+    )?;
+    runner.step("kind delete cluster --name chart-testing").map(drop)
 }
