@@ -75,7 +75,7 @@ fn cluster(manifest: &Manifest, mut files: Files, snapshot: SnapshotFile) -> Res
 
 /// Makes this member the only control plane, with everything that it has received. This goes through a restore, because the member may be behind what
 /// clients have seen, and its former peers must not recognize it.
-pub async fn recover_quorum(given: &Layout) -> Result<Option<Installation>> {
+pub async fn recover_quorum(given: &Layout, dry_run: bool) -> Result<Option<Installation>> {
     preflight::as_root("recover-quorum")?;
     let archive = given.recovery_archive();
     let is_resumed = given.restore_marker().exists() && archive.exists();
@@ -83,15 +83,22 @@ pub async fn recover_quorum(given: &Layout) -> Result<Option<Installation>> {
         let node = Installation::require(given)?;
         let _lock = node.layout.lock()?;
         ensure!(node.is_etcd_member(), "this node is not an etcd member, so it has no quorum to recover. Start it with `oxikube up`");
-        plan(&Host { live_peers: install::live_peers(&node), ..Host::default() }, true)?;
+        if let Some(data) = steps::neighbors::other_run_directory_user(&node.layout) {
+            return Err(crate::plan::Refusal::OtherNode(data).into());
+        }
+        let steps = plan(&Host { live_peers: install::live_peers(&node), is_running: true, ..Host::default() }, true)?;
         install::check_recovery(&node.layout)?;
         let request = save::request(&node, Source::LastMember(node.layout.etcd()))?;
+        if dry_run {
+            (1..).zip(steps).for_each(|(number, step)| say!("{number}. {step}"));
+            return Ok(None);
+        }
         // Not encrypted: the node has no private key to read it back.
         let request = Request { volumes: None, recipients: Recipients::default(), ..request };
         say!("Stopping the daemon and reading this member's data. Pods keep running.");
         unit::stop(&node.layout, STOP_TIMEOUT).await?;
         backup::save(&request, &archive, &mut steps::backups::terminal_progress())?;
     }
-    let target = Target { layout: given.clone(), changes: Changes::default(), force: true, dry_run: false, ignore_preflight_errors: true };
+    let target = Target { layout: given.clone(), changes: Changes::default(), force: true, dry_run, ignore_preflight_errors: true };
     restore(&Input { location: archive, identity: None }, &target).await
 }

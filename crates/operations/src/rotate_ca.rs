@@ -27,6 +27,7 @@ pub struct Options {
     pub skipped: Vec<String>,
     /// How long to wait without progress.
     pub timeout: Duration,
+    pub dry_run: bool,
 }
 
 enum Progress {
@@ -41,6 +42,9 @@ pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
     let node = Installation::require(layout)?;
     ensure!(node.is_control_plane(), "this node is a worker. Run `oxikube certificate rotate-ca` on a control plane");
     begin(&node.layout, options).await?;
+    if options.dry_run {
+        return Ok(());
+    }
     let (mut shown, mut since) = (String::new(), base::clock::monotonic());
     loop {
         let mut cause = String::new();
@@ -107,7 +111,7 @@ async fn begin(layout: &Layout, options: &Options) -> Result<()> {
             [KeyChange::Rotate, rotation.key_change].contains(&options.key_change),
             "a rotation is in progress, and was begun without this flag for the service account key. Finish it without the flag"
         );
-        say!("Resuming the CA rotation.");
+        say!("{}", if options.dry_run { "1. resume the CA rotation" } else { "Resuming the CA rotation." });
         return Ok(());
     }
     let successors = Successors::generate(layout, base::clock::now())?;
@@ -123,6 +127,12 @@ async fn begin(layout: &Layout, options: &Options) -> Result<()> {
         obstacles.join("; ")
     );
     let key_change = supported(options.key_change, &nodes)?;
+    if options.dry_run {
+        let phases =
+            ["trust the new CAs", "reissue all certificates"].into_iter().chain((!options.keep_old).then_some("remove the old CAs"));
+        (1..).zip(phases).for_each(|(number, phase)| say!("{number}. {phase}, restarting the daemon on {} node(s)", nodes.len()));
+        return Ok(());
+    }
     // With the uploaded old keys, a control plane could join halfway through.
     delete_secret(&client, "kubeadm-certs").await?;
     let Successors { authorities, keys } = publish(&client, layout, successors).await?;

@@ -46,7 +46,7 @@ enum Command {
     #[command(subcommand)]
     Certificate(commands::certificate::Command),
     /// Return to the binary that ran before the last upgrade
-    Rollback(commands::rollback::Options),
+    Rollback(commands::Planned),
     /// Stop this node and its pods, and clean up the host
     Down(commands::down::Options),
     /// Check this node and its cluster; exits with 1 if a check fails
@@ -59,7 +59,7 @@ enum Command {
     #[command(subcommand)]
     Backup(Box<commands::backup::Command>),
     /// Make this control plane the only one, after the others are permanently lost
-    RecoverQuorum(commands::Directories),
+    RecoverQuorum(commands::Planned),
     /// Make a cluster that was restored at a new address replace its original
     TakeOver(commands::take_over::Options),
     /// Take over a kubeadm cluster from its etcd snapshot and certificates
@@ -168,13 +168,13 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::Kind(options) => commands::kind::run(*options).await,
         Command::Certificate(command) => commands::certificate::run(command).await,
         Command::Token(options) => commands::token::run(options).await,
-        Command::Rollback(options) => commands::rollback::run(options).await,
+        Command::Rollback(options) => operations::rollback::run(&options.directories.layout(), options.dry_run).await,
         Command::Down(options) => commands::down::run(options).await,
         Command::Status(options) => commands::status::run(options).await,
         Command::Why(options) => commands::why::run(options).await,
         Command::SupportBundle(options) => commands::support_bundle::run(options).await,
         Command::Backup(command) => commands::backup::run(*command).await,
-        Command::RecoverQuorum(directories) => commands::backup::recover_quorum(directories).await,
+        Command::RecoverQuorum(options) => commands::backup::recover_quorum(options).await,
         Command::TakeOver(options) => commands::take_over::run(options).await,
         Command::Migrate(options) => commands::migrate::run(*options).await,
         Command::SecretsEncrypt(command) => commands::secrets_encrypt::run(command).await,

@@ -151,8 +151,8 @@ pub async fn run(command: Command) -> Result<()> {
     }
 }
 
-pub async fn recover_quorum(directories: Directories) -> Result<()> {
-    print_summary(restore::recover_quorum(&directories.layout()).await?).await
+pub async fn recover_quorum(options: super::Planned) -> Result<()> {
+    print_summary(restore::recover_quorum(&options.directories.layout(), options.dry_run).await?).await
 }
 
 /// `None` after a dry run.

@@ -26,17 +26,21 @@ pub enum Command {
         /// How long to wait for a node (30s, 5m)
         #[arg(long, default_value = "5m", value_parser = base::duration::parse)]
         timeout: Duration,
+        /// Run the checks and print the steps, without changing anything
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         directories: Directories,
     },
 }
 
 pub async fn run(command: Command) -> Result<()> {
-    let Command::RotateCa { keep_old_ca, keep_service_account_key, revoke_tokens, skip_node, timeout, directories } = command;
+    let Command::RotateCa { keep_old_ca, keep_service_account_key, revoke_tokens, skip_node, timeout, dry_run, directories } = command;
     let key_change = match (keep_service_account_key, revoke_tokens) {
         (true, _) => KeyChange::Keep,
         (_, true) => KeyChange::Revoke,
         _ => KeyChange::Rotate,
     };
-    rotate_ca::run(&directories.layout(), &rotate_ca::Options { keep_old: keep_old_ca, key_change, skipped: skip_node, timeout }).await
+    rotate_ca::run(&directories.layout(), &rotate_ca::Options { keep_old: keep_old_ca, key_change, skipped: skip_node, timeout, dry_run })
+        .await
 }

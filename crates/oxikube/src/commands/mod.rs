@@ -14,7 +14,6 @@ pub mod kind;
 pub mod leave;
 pub mod man;
 pub mod migrate;
-pub mod rollback;
 pub mod secrets_encrypt;
 mod settings;
 pub mod status;
@@ -41,6 +40,16 @@ pub struct Directories {
     /// Directory for config.yaml, certificates, kubeconfigs and static pod manifests
     #[arg(long, default_value = layout::CONFIG, value_parser = absolute)]
     config_dir: PathBuf,
+}
+
+/// The options of a command that only needs to know the node.
+#[derive(clap::Args)]
+pub struct Planned {
+    /// Run the checks and print the steps, without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub directories: Directories,
 }
 
 impl Directories {

@@ -23,6 +23,8 @@ pub fn run(binary: &Path) -> Result<()> {
     node_access::local_path_works(&plane, &worker, "worker")?;
     node_access::dns_endpoints_stay_with_their_node(&plane, "worker")?;
     join(&plane, &absent, "absent")?;
+    wait::until(TIMEOUT, "a dry run passes the checks", || rotate(&plane, &["--dry-run"]))?;
+    ensure!(rotate(&plane, &["--dry-run"])?.contains("3. remove the old CAs"), "a dry run began the rotation");
     absent.down_keeping_data()?;
     for (node, flag, reason) in
         [(&worker, "--timeout=1s", "is a worker"), (&plane, "--skip-node=node-1", "no such worker"), (&plane, "--timeout=1ms", "resume")]

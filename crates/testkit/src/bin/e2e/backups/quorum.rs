@@ -35,6 +35,9 @@ pub fn run(binary: &Path) -> Result<()> {
     // The survivor has this write in its log, but may not know that it was committed.
     eventually("a write", || first.apply("apiVersion: v1\nkind: Secret\nmetadata: {name: kept}\nstringData: {a: b}"))?;
     first.kill()?;
+    let pid = second.pid()?;
+    succeeds(&second, "recover-quorum --dry-run", "1. stop the daemon")?;
+    anyhow::ensure!(second.pid()? == pid, "a dry run restarted the daemon");
     succeeds(&second, "recover-quorum", "the only control plane")?;
     has_secret(&second)?;
     worker_runs(&second, "recovered")?;
