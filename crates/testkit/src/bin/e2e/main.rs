@@ -155,8 +155,19 @@ const HOST_TESTS: &[HostTest] = &[
 ];
 
 /// Host tests that share an address slot, a cgroup or a system path with one another. Only one lane runs them.
-const SERIAL: &[&str] =
-    &["separate::", "guides::", "external_runtime::", "third_party_cni::", "kubeadm::", "mixed::", "older::", "upgrades::"];
+const SERIAL: &[&str] = &[
+    "separate::",
+    "guides::",
+    "external_runtime::",
+    "third_party_cni::",
+    "kubeadm::",
+    "mixed::",
+    "older::",
+    "upgrades::",
+    // SeaweedFS has sockets at fixed paths in /tmp.
+    "backups::save_and_restore",
+    "backups::a_drill",
+];
 
 /// What another version of the container runtime can break.
 const ON_OTHER_RUNTIMES: &[&str] = &[
