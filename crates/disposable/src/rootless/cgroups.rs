@@ -77,8 +77,15 @@ impl Owned {
         Ok(())
     }
 
+    /// An exiting process releases the cluster's lock before it leaves its cgroup, so this retries for a while.
     pub fn remove(&self) {
-        self.0.iter().for_each(|directory| remove_tree(directory));
+        for _ in 0..250 {
+            self.0.iter().for_each(|directory| remove_tree(directory));
+            if !self.0.iter().any(|directory| directory.exists()) {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
     }
 }
 
