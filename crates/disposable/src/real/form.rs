@@ -103,7 +103,9 @@ fn configure(node: &Node, plan: &Plan<'_>, join: &Values) -> Result<()> {
 
 /// containerd uses plain HTTP only for the name `localhost`.
 fn trust_registry(node: &Node, port: u16) -> Result<()> {
-    let (directory, text) = (inside(&node.root, layout::CONFIG).join("certs.d"), format!("[host.\"http://127.0.0.1:{port}\"]\n"));
+    let directory = inside(&node.root, layout::CONFIG).join("certs.d");
+    // Without `server`, a missing image is tried again over HTTPS, whose error hides the cause.
+    let text = format!("server = \"http://127.0.0.1:{port}\"\n[host.\"http://127.0.0.1:{port}\"]\n");
     let mut aliases = registry::aliases().into_iter().filter(|name| name != "localhost");
     Ok(aliases.try_for_each(|name| layout::write(&directory.join(format!("{name}:{port}/hosts.toml")), text.as_bytes()))?)
 }
