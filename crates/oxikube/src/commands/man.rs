@@ -13,6 +13,8 @@ pub struct Options {
 }
 
 pub fn run(Options { directory }: &Options, cli: clap::Command) -> Result<()> {
+    // Pages are named after the display name, which imitates the output of `kind --version`.
+    let cli = cli.mut_subcommand("kind", |kind| kind.display_name("oxikube-kind"));
     let created = DirBuilder::new().recursive(true).mode(0o755).create(directory);
     created.and_then(|()| clap_mangen::generate_to(cli, directory)).with_context(|| format!("writing to {}", directory.display()))
 }
