@@ -100,6 +100,9 @@ fn a_lost_datastore_is_no_new_cluster(cluster: &Cluster) -> Result<()> {
     fs::create_dir(&store)?;
     fs::rename(&aside, store.join("member"))?;
     fails_with(cluster.start(&[]), "is not a datastore")?;
-    let mut elsewhere = cluster.oxikube("up");
-    fails_with(output(elsewhere.arg("--data-dir").arg(&aside).args(&cluster.place()[2..])), "belong to an existing cluster")
+    let elsewhere = || output(cluster.oxikube("up").arg("--data-dir").arg(&aside).args(&cluster.place()[2..]));
+    // Its containerd and pods are still running.
+    fails_with(elsewhere(), "another data directory")?;
+    cluster.down_keeping_data()?;
+    fails_with(elsewhere(), "belong to an existing cluster")
 }
