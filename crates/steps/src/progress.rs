@@ -83,7 +83,11 @@ pub async fn follow(mut process: Process, node: &Installation) -> Result<(), Fai
 
 fn exit_reason(process: &mut Process, layout: &Layout) -> Option<String> {
     let status = match process {
-        Process::Child(child) => child.try_wait().ok()??.to_string(),
+        Process::Child(child) => match child.try_wait().ok()?? {
+            // The daemon of an interrupted command started first, and this one found nothing to do.
+            status if status.success() && kubeadm::daemon::running(&layout.pid_file(), "oxikube").is_some() => return None,
+            status => status.to_string(),
+        },
         Process::Unit(queried) if queried.elapsed() > UNIT_POLL_INTERVAL => {
             let failure = unit::failure(layout);
             *queried = base::clock::monotonic();
