@@ -253,13 +253,7 @@ impl<'a> Compiler<'a> {
             }));
         }
         let targets: Vec<String> = endpoints.iter().map(|e| format!("goto endpoint-{}", endpoint_name(service, e))).collect();
-        rules.push(match &targets[..] {
-            [only] => only.clone(),
-            many => {
-                let arms: Vec<String> = many.iter().enumerate().map(|(n, target)| format!("{n} : {target}")).collect();
-                format!("numgen random mod {} vmap {{ {} }}", many.len(), arms.join(", "))
-            }
-        });
+        rules.extend(random_verdict(&targets));
         self.chains.insert(chain, Chain { hook: None, rules });
     }
 
@@ -347,6 +341,16 @@ fn clean(name: &str) -> String {
 fn hash(text: &str) -> String {
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     format!("{:010x}", hash >> 24)
+}
+
+/// Rules that choose one of `verdicts` with equal probability.
+///
+/// The last verdict is a rule of its own. When a rule is replaced, the kernel empties its anonymous map while packets may still be
+/// traversing it. Without a default, such a packet would not be translated, and its connection would be refused.
+fn random_verdict(verdicts: &[String]) -> Vec<String> {
+    let Some((default, others @ [_, ..])) = verdicts.split_last() else { return verdicts.to_vec() };
+    let arms: Vec<String> = others.iter().enumerate().map(|(n, verdict)| format!("{n} : {verdict}")).collect();
+    vec![format!("numgen random mod {} vmap {{ {} }}", verdicts.len(), arms.join(", ")), default.clone()]
 }
 
 #[cfg(test)]

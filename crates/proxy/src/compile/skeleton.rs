@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use host::ruleset::{Chain, Family, Set};
 
-use super::{NodePorts, Settings, from_pods};
+use super::{NodePorts, Settings, from_pods, random_verdict};
 use crate::model::Snapshot;
 use crate::sets::{CLUSTER_IPS, ENDPOINTS, ITSELF, MOST, SERVICES};
 
@@ -87,9 +87,8 @@ fn choices(snapshot: &Snapshot, settings: &Settings, family: Family, add: &mut A
         (None, false) => None,
     };
     for count in 1..=MOST {
-        let arms: Vec<String> = (0..count).map(|at| format!("{at} : goto to-{at}")).collect();
-        let draw = if count == 1 { "goto to-0".to_owned() } else { format!("numgen random mod {count} vmap {{ {} }}", arms.join(", ")) };
-        add(&format!("pick-{count}"), None, masquerade.iter().cloned().chain([draw]).collect());
+        let targets: Vec<String> = (0..count).map(|at| format!("goto to-{at}")).collect();
+        add(&format!("pick-{count}"), None, masquerade.iter().cloned().chain(random_verdict(&targets)).collect());
     }
     for (at, endpoints) in ENDPOINTS.into_iter().enumerate() {
         add(&format!("to-{at}"), None, vec![format!("dnat {ip} to {service} map @{endpoints}")]);

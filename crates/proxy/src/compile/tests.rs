@@ -91,7 +91,8 @@ fn cluster_ip() {
             "endpoint-W__10.244.1.2/8080: ip saddr 10.244.1.2 jump mark-for-masquerade",
             "endpoint-W__10.244.1.2/8080: meta l4proto tcp dnat to 10.244.1.2:8080",
             "service-W: ip daddr 10.96.0.5 tcp dport 80 ip saddr != 10.244.0.0/16 jump mark-for-masquerade",
-            "service-W: numgen random mod 2 vmap { 0 : goto endpoint-W__10.244.0.2/8080, 1 : goto endpoint-W__10.244.1.2/8080 }",
+            "service-W: numgen random mod 2 vmap { 0 : goto endpoint-W__10.244.0.2/8080 }",
+            "service-W: goto endpoint-W__10.244.1.2/8080",
         ],
     );
 }
