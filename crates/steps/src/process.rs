@@ -1,6 +1,8 @@
 //! The daemon as a process: starting it in the background, its logs, and its protection from the OOM killer.
 
 use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
@@ -46,4 +48,41 @@ pub fn set_up(layout: &Layout, tasks: &base::Tasks) {
         tracing::warn!(%error, "cannot protect the daemon from the OOM killer; that needs CAP_SYS_RESOURCE");
     }
     tasks.spawn("log rotation", logs::keep_rotated(vec![layout.log_file(), containerd_log_file(layout), layout.ingress_access_log()]));
+}
+
+/// Records this process as the node's daemon. Returns false if another one has started since this one made its plan.
+pub fn register_daemon(layout: &Layout) -> Result<bool> {
+    let lock = || {
+        std::fs::create_dir_all(&layout.run)?;
+        // Not the directory, which other users may be able to open and lock.
+        let file = File::options().append(true).create(true).mode(0o600).open(layout.pid_file())?;
+        file.lock().map(|()| file)
+    };
+    let _lock = lock().with_context(|| format!("cannot lock {}", layout.pid_file().display()))?;
+    if kubeadm::daemon::running(&layout.pid_file(), "oxikube").is_some_and(|pid| pid != rustix::process::getpid()) {
+        return Ok(false);
+    }
+    kubeadm::daemon::write_pid(&layout.pid_file(), std::process::id()).map(|()| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::process::Stdio;
+
+    use super::*;
+
+    #[test]
+    fn a_second_daemon_does_not_replace_the_first() {
+        let root = tempfile::tempdir().unwrap();
+        let layout = Layout::under(root.path());
+        let mut first =
+            Command::new("bash").arg0("oxikube").args(["-c", "echo; read"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        first.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        kubeadm::daemon::write_pid(&layout.pid_file(), first.id()).unwrap();
+        let register = || (register_daemon(&layout).unwrap(), std::fs::read_to_string(layout.pid_file()).unwrap());
+        assert_eq!(register(), (false, format!("{}\n", first.id())));
+        first.wait().unwrap();
+        assert_eq!(register(), (true, format!("{}\n", std::process::id())));
+    }
 }

@@ -32,7 +32,10 @@ pub async fn daemon(mut node: Installation) -> Result<()> {
     let (layout, supervisor, tasks) = (node.layout.clone(), Supervisor::default(), Tasks::new());
     let started = base::clock::monotonic();
     // First, so that a daemon that is still starting can be stopped.
-    kubeadm::daemon::write_pid(&layout.pid_file(), std::process::id())?;
+    if !process::register_daemon(&layout)? {
+        tracing::info!("another process already runs this node");
+        return Ok(());
+    }
     layout::remove(&layout.failure_file())?;
     notes::clear(&layout);
     steps::managed_runtime::install_proxy(&node);
