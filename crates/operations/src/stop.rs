@@ -144,9 +144,11 @@ async fn delete_node(node: &Installation) -> Result<()> {
 fn print_kept(layout: &Layout) -> Result<()> {
     let directories = [layout.volumes(), layout.backups(), layout.replaced(), layout.manifests(), layout.pki()];
     let kept = directories.into_iter().filter(|path| !ownership::entries(path).is_empty());
-    kept.chain(layout::present(&layout.config, "config.yaml")).for_each(|path| say!("kept: {}", path.display()));
+    let kept: Vec<_> = kept.chain(layout::present(&layout.config, "config.yaml")).collect();
+    kept.iter().for_each(|path| say!("kept: {}", path.display()));
     match Inventory::of(layout)?.user_data.is_empty() {
-        true => say!("The node is down, and its data is deleted."),
+        true if kept.is_empty() => say!("The node is down, and its data is deleted."),
+        true => say!("The node is down, and its data is deleted, apart from what is listed as kept."),
         false => say!(
             "The node is removed. To also delete its local volumes and automatic backups: {}",
             hints::command(layout, "down --delete-data")
