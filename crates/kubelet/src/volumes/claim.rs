@@ -17,7 +17,7 @@ pub(super) async fn plan(context: &Context, pod: &Pod, name: &str, read_only: bo
         context.objects.claim(namespace, name).await.map_err(|error| format!("{shown}: failed to fetch PVC from API server: {error}"))?;
     let volume_name = volume_of(pod, &claim, own).map_err(|cause| format!("{shown}: {cause}"))?;
     let volume = context.objects.volume(volume_name).await.map_err(|error| format!("{shown}: {error}"))?;
-    let job = source(&claim, &volume, read_only).map_err(|cause| format!("{shown}: {cause}"))?;
+    let job = source(pod, &claim, &volume, read_only).map_err(|cause| format!("{shown}: {cause}"))?;
     let is_exclusive = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode == "ReadWriteOncePod");
     if is_exclusive && !matches!(job, Job::Csi(_)) {
         let (root, pod_uid, volume) = (context.settings.root_dir.clone(), crate::pod::uid(pod).to_owned(), volume_name.to_owned());
@@ -42,7 +42,7 @@ fn volume_of<'a>(pod: &Pod, claim: &'a PersistentVolumeClaim, own: bool) -> Resu
     volume.ok_or_else(|| "PVC is not bound".into())
 }
 
-fn source(claim: &PersistentVolumeClaim, volume: &PersistentVolume, read_only: bool) -> Result<Job, String> {
+fn source(pod: &Pod, claim: &PersistentVolumeClaim, volume: &PersistentVolume, read_only: bool) -> Result<Job, String> {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     let spec = volume.spec.as_ref().ok_or_else(|| format!("PV {name} has no spec"))?;
     if spec.claim_ref.as_ref().and_then(|claim| claim.uid.as_deref()) != claim.metadata.uid.as_deref() {
@@ -64,10 +64,13 @@ fn source(claim: &PersistentVolumeClaim, volume: &PersistentVolume, read_only: b
         return Ok(Job::HostPath { path: PathBuf::from(&source.path), kind: source.type_.clone().unwrap_or_default(), read_only });
     }
     if let Some(source) = &spec.local {
-        return Ok(Job::Local { path: PathBuf::from(&source.path), read_only });
+        return Ok(Job::Local { pv_name: name.to_owned(), path: PathBuf::from(&source.path), read_only });
     }
     if let Some(source) = &spec.nfs {
-        return Ok(Job::Nfs(super::nfs::Export::new(source, spec.mount_options.as_deref().unwrap_or_default(), read_only)));
+        let export = super::nfs::Export::new(source, spec.mount_options.as_deref().unwrap_or_default(), read_only);
+        // Exports are mounted in the same directory under the names of the pod's volumes, which take precedence.
+        let is_free = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).all(|volume| volume.name != name);
+        return Ok(Job::Nfs { export, pv_name: is_free.then(|| name.to_owned()) });
     }
     Err(format!(
         "no volume plugin matched: this kubelet mounts persistent volumes of type csi, hostPath, local and nfs, PV {name} has none"
@@ -117,7 +120,7 @@ mod tests {
         let check = |spec: Value, wanted: bool| {
             let claim = serde_json::from_value(json!({"metadata": {"uid": "c"}})).unwrap();
             let volume = merged(json!({"metadata": {"name": "v"}, "spec": {"claimRef": {"uid": "c"}}}), json!({"spec": spec}));
-            assert_eq!(source(&claim, &serde_json::from_value(volume).unwrap(), false).is_ok(), wanted);
+            assert_eq!(source(&Pod::default(), &claim, &serde_json::from_value(volume).unwrap(), false).is_ok(), wanted);
         };
         check(json!({"hostPath": {"path": "/x"}}), true);
         check(json!({"local": {"path": "/x"}}), true);

@@ -1,6 +1,7 @@
 //! Volumes of pods: set up before containers start, kept up to date while they run, taken down after.
 
 pub mod atomic;
+mod backup_mount;
 pub mod certificates;
 pub mod claim;
 pub mod empty_dir;
@@ -30,6 +31,8 @@ use crate::pod::{spec, uid};
 use empty_dir::Medium;
 use owner::Refusal;
 use payload::Payload;
+
+const LOCAL_PLUGIN: &str = "kubernetes.io/local-volume";
 
 /// A volume that did not come up.
 #[derive(Clone, Debug)]
@@ -77,6 +80,7 @@ enum Job {
     },
     /// A folder that a persistent volume of type local names.
     Local {
+        pv_name: String,
         path: PathBuf,
         read_only: bool,
     },
@@ -85,7 +89,10 @@ enum Job {
         path: PathBuf,
         read_only: bool,
     },
-    Nfs(nfs::Export),
+    Nfs {
+        export: nfs::Export,
+        pv_name: Option<String>,
+    },
     /// The runtime brings it, when a container is made.
     Image,
     /// A driver's volume.
@@ -168,7 +175,7 @@ pub fn plugin(context: &Context, pod: &Pod, volume: &Volume) -> &'static str {
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
         Volume { image: Some(_), .. } => "kubernetes.io/image",
         _ if volume.nfs.is_some() || is_claimed && is_export() => nfs::PLUGIN,
-        _ if is_claimed && context.csi.published(uid(pod), &volume.name).is_none() => "kubernetes.io/local-volume",
+        _ if is_claimed && context.csi.published(uid(pod), &volume.name).is_none() => LOCAL_PLUGIN,
         _ => csi::PLUGIN,
     }
 }
@@ -218,7 +225,7 @@ async fn source(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, St
         return claim::plan(context, pod, &name, false, true).await;
     }
     if let Some(source) = &volume.nfs {
-        return Ok(Job::Nfs(nfs::Export::new(source, &[], false)));
+        return Ok(Job::Nfs { export: nfs::Export::new(source, &[], false), pv_name: None });
     }
     if volume.image.is_some() {
         return Ok(Job::Image);
@@ -258,12 +265,13 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
             host_path::check(&path, &kind)?;
             Ok(MountedVolume { path, read_only, relabel: false })
         }
-        Job::Local { path, read_only } => {
+        Job::Local { pv_name, path, read_only } => {
             host_path::check(&path, "Directory")?;
             if !read_only {
-                let ready = paths::volume_ready(root, pod_uid, "kubernetes.io/local-volume", name);
+                let ready = paths::volume_ready(root, pod_uid, LOCAL_PLUGIN, name);
                 owner::set_group_once(&path, fs_group, on_mismatch, Refusal::IsLogged, &ready).map_err(|error| error.to_string())?;
             }
+            backup_mount::ensure(&path, &paths::volume(root, pod_uid, LOCAL_PLUGIN, &pv_name));
             Ok(MountedVolume { path, read_only, relabel: true })
         }
         Job::Device { path, read_only } => {
@@ -277,9 +285,15 @@ fn run(root: &Path, pod_uid: &str, name: &str, job: Job, fs_group: Option<i64>, 
             }
             Ok(MountedVolume { path: volume.path, read_only: volume.read_only, relabel: !volume.is_labelled })
         }
-        Job::Nfs(export) => {
+        Job::Nfs { export, pv_name } => {
             let path = paths::volume(root, pod_uid, nfs::PLUGIN, name);
             export.mount(&path).map_err(|error| error.to_string())?;
+            // The mount table is checked first, because stat blocks while the server is down.
+            if let Some(target) = pv_name.map(|name| paths::volume(root, pod_uid, nfs::PLUGIN, &name))
+                && !host::mounts::is_mount_point(&target).map_err(|error| error.to_string())?
+            {
+                backup_mount::ensure(&path, &target);
+            }
             Ok(MountedVolume { path, read_only: export.read_only, relabel: false })
         }
         Job::Image => Ok(MountedVolume { path: PathBuf::new(), read_only: true, relabel: false }),

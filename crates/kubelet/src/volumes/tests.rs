@@ -73,7 +73,7 @@ fn a_folder_that_refuses_the_group_keeps_no_pod_from_starting() {
     let (root, path, snapshot) = (scratch.folder("root"), scratch.folder("volume"), scratch.folder("volume/.snapshot"));
     let others = ["volume/a", "volume/z"].map(|name| scratch.folder(name));
     host::mounts::bind(std::fs::File::open(&snapshot).unwrap(), &snapshot, true).unwrap();
-    run(&root, "u", "v", Job::Local { path: path.clone(), read_only: false }, Some(4321), false).unwrap();
+    run(&root, "u", "v", Job::Local { pv_name: "pv".into(), path: path.clone(), read_only: false }, Some(4321), false).unwrap();
     assert_eq!(others.map(|other| std::fs::metadata(other).unwrap().gid()), [4321, 4321]);
     assert!(owner::set_group_once(&path, Some(4321), false, Refusal::Fails, &root.join("ready")).is_err());
 }
@@ -100,4 +100,32 @@ fn huge_pages_have_the_size_that_the_pod_asks_for() {
         let mounted = run(scratch.0.path(), "u", "v", job("HugePages", &["2Mi"]).unwrap(), None, false).unwrap();
         assert_eq!(rustix::fs::statvfs(&mounted.path).unwrap().f_bsize, 2 << 20);
     }
+}
+
+#[test]
+fn persistent_volumes_appear_under_their_name_and_survive_teardown() {
+    let scratch = Scratch::new();
+    let shared = scratch.folder("shared");
+    host::mounts::mount_tmpfs(&shared, None).unwrap();
+    rustix::mount::mount_change(&shared, rustix::mount::MountPropagationFlags::SHARED).unwrap();
+    let [root, volume, early, late] =
+        ["root", "volume", "volume/early", "volume/late"].map(|name| scratch.folder(&format!("shared/{name}")));
+    host::mounts::mount_tmpfs(&early, None).unwrap();
+    // Stands in for an export that an earlier release mounted.
+    let exported = scratch.folder("export");
+    rustix::mount::mount_bind(&exported, scratch.folder("shared/root/pods/u/volumes/kubernetes.io~nfs/n")).unwrap();
+    for _ in 0..2 {
+        run(&root, "u", "v", Job::Local { pv_name: "pv".into(), path: volume.clone(), read_only: false }, None, false).unwrap();
+        let export = nfs::Export::new(&Default::default(), &[], false);
+        run(&root, "u", "n", Job::Nfs { export, pv_name: Some("pv".into()) }, None, false).unwrap();
+    }
+    host::mounts::mount_tmpfs(&late, None).unwrap();
+    assert_eq!(host::mounts::below(&root).unwrap().len(), 3);
+    for plugin in [LOCAL_PLUGIN, nfs::PLUGIN] {
+        std::fs::write(paths::volume(&root, "u", plugin, "pv").join("restored"), "").unwrap();
+    }
+    assert!(trash::remove(&root).is_err(), "removal stops at the mounts");
+    remove_volumes(&root, "u").unwrap();
+    assert!(volume.join("restored").exists() && exported.join("restored").exists());
+    assert_eq!([&root, &volume].map(|path| host::mounts::below(path).unwrap().len()), [0, 2]);
 }
