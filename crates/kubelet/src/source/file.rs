@@ -1,6 +1,6 @@
 //! Static pods from a folder (or one file) of manifests (pkg/kubelet/config/file.go, common.go). Tells of changes, decides nothing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,11 @@ use crate::runtime::owner;
 
 /// The folder is looked at so often: a cheap stat of each file; `fileCheckFrequency` bounds it from above.
 const POLL: Duration = Duration::from_secs(1);
+/// A manifest is used once it has not changed for this long: the first half of one can be a valid pod.
+const SETTLE: Duration = Duration::from_millis(200);
+
+/// A manifest's path, size and modification time.
+type Stamp = (PathBuf, u64, i64);
 
 /// Static pods that run already, by namespace and name: their UID, and when their manifest was read.
 pub type Running = HashMap<(String, String), (String, jiff::Timestamp)>;
@@ -41,7 +46,8 @@ pub async fn watch(path: PathBuf, node_name: String, every: Duration, running: R
     let running = Arc::new(running);
     let mut ticks = tokio::time::interval(POLL.min(every));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut last: Option<Vec<(PathBuf, u64, i64)>> = None;
+    let mut last: Option<Vec<Stamp>> = None;
+    let (mut known, mut is_settled) = (BTreeMap::new(), false);
     loop {
         ticks.tick().await;
         let folder = path.clone();
@@ -56,22 +62,39 @@ pub async fn watch(path: PathBuf, node_name: String, every: Duration, running: R
                 Vec::new()
             }
         };
-        if last.as_ref() == Some(&stamps) {
+        if is_settled && last.as_ref() == Some(&stamps) {
             continue;
         }
         let (files, node, running) = (stamps.clone(), node_name.clone(), running.clone());
-        let pods = run_blocking(move || files.iter().filter_map(|(file, ..)| read(file, &node, &running)).collect()).await;
+        let valid =
+            run_blocking(move || files.into_iter().filter_map(|stamp| read(&stamp.0, &node, &running).map(|pod| (stamp, pod))).collect())
+                .await;
+        let settled = if last.is_some() {
+            tokio::time::sleep(SETTLE).await;
+            let directory = path.clone();
+            run_blocking(move || self::stamps(&directory)).await.unwrap_or_default()
+        } else {
+            stamps.clone()
+        };
+        update(&mut known, valid, &stamps, &settled);
+        is_settled = stamps == settled;
         last = Some(stamps);
-        if out.send((Source::File, pods)).await.is_err() {
+        if out.send((Source::File, known.values().cloned().collect())).await.is_err() {
             return;
         }
     }
 }
 
+/// A manifest that is invalid, or that changed between the two listings, keeps its previous pod.
+fn update(known: &mut BTreeMap<PathBuf, Pod>, valid: Vec<(Stamp, Pod)>, before: &[Stamp], after: &[Stamp]) {
+    known.retain(|file, _| before.iter().chain(after).any(|stamp| stamp.0 == *file));
+    known.extend(valid.into_iter().filter(|(stamp, _)| after.contains(stamp)).map(|(stamp, pod)| (stamp.0, pod)));
+}
+
 /// Each manifest with its size and time of change, in order of names.
-fn stamps(path: &Path) -> std::io::Result<Vec<(PathBuf, u64, i64)>> {
+fn stamps(path: &Path) -> std::io::Result<Vec<Stamp>> {
     use std::os::unix::fs::MetadataExt;
-    let stamp = |file: PathBuf| -> Option<(PathBuf, u64, i64)> {
+    let stamp = |file: PathBuf| -> Option<Stamp> {
         let meta = std::fs::metadata(&file).ok()?;
         meta.is_file().then(|| (file, meta.len(), meta.mtime() * 1_000_000_000 + meta.mtime_nsec()))
     };
@@ -123,6 +146,36 @@ fn parse(text: &str, node_name: &str) -> Result<Pod, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_half_written_manifest_keeps_its_pod() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, draft) = (directory.path().join("web.yaml"), directory.path().join(".draft"));
+        let write = |text: &str| std::fs::write(&draft, text).and_then(|()| std::fs::rename(&draft, &file)).unwrap();
+        let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers: [{name: a, image: b}]\n";
+        write(text);
+        let (sender, mut lists) = mpsc::channel(1);
+        tokio::spawn(watch(directory.path().into(), "node".into(), Duration::from_millis(5), Running::new(), sender));
+        let mut uids = async || lists.recv().await.unwrap().1.into_iter().map(|pod| pod.metadata.uid).collect::<Vec<_>>();
+        let first = uids().await;
+        for length in [0, 25, text.len() - 5] {
+            write(&text[..length]);
+            assert_eq!(uids().await, first);
+        }
+        write(&text.replace("image: b", "image: c"));
+        assert_ne!(uids().await[0], first[0]);
+        std::fs::remove_file(&file).unwrap();
+        assert!(uids().await.is_empty());
+    }
+
+    #[test]
+    fn a_manifest_that_is_growing_or_being_replaced_keeps_its_pod() {
+        let stamp = |size| (PathBuf::from("web.yaml"), size, 0);
+        let mut known = BTreeMap::from([(stamp(0).0, Pod::default())]);
+        update(&mut known, vec![(stamp(1), Pod { spec: Some(Default::default()), ..Pod::default() })], &[stamp(1)], &[stamp(2)]);
+        update(&mut known, Vec::new(), &[], &[stamp(2)]);
+        assert!(known[&stamp(0).0].spec.is_none());
+    }
 
     #[test]
     fn manifests() {
