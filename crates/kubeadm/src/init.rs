@@ -73,7 +73,7 @@ pub fn phases() -> Vec<Phase> {
         Phase::one(
             "kubelet-start",
             "Write the kubelet's files and start it",
-            &[Conf("kubelet")],
+            &[],
             &[File(service::CONFIG), File(service::FLAGS)],
             files::kubelet_start,
         ),

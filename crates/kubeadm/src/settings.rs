@@ -45,7 +45,7 @@ pub struct Flags {
     /// Feature gates as name=true,...; none are supported, so enabling one is an error
     #[arg(long, global = true)]
     pub feature_gates: Option<String>,
-    /// Image repository; only registry.k8s.io is accepted, because images are built locally
+    /// Image repository; ignored with a warning, because images are built locally
     #[arg(long, global = true)]
     pub image_repository: Option<String>,
     /// Kubernetes version; only this binary's version is supported

@@ -193,14 +193,9 @@ impl Check {
             endpoint,
             "must be a name or an address, with or without a port",
         );
-        for (field, repository, tag) in [
-            ("dns", &cluster.dns.image_repository, &cluster.dns.image_tag),
-            ("proxy", &cluster.proxy.image_repository, &cluster.proxy.image_tag),
-        ] {
-            self.no_effect(!repository.is_empty() || !tag.is_empty(), field, "its image is built from this binary");
+        for field in image_overrides(cluster) {
+            eprintln!("[config] WARNING: {field} has no effect: images are built from this binary, not pulled");
         }
-        let why = format!("images are built from this binary, not pulled: remove the field, or set it to {IMAGES}");
-        self.unless(cluster.image_repository == IMAGES, "imageRepository", &cluster.image_repository, &why);
     }
 
     /// Patch versions have the same API, and files name whichever was the newest.
@@ -267,11 +262,6 @@ impl Check {
         if let Some(local) = &cluster.etcd.local {
             self.unless(local.data_dir.starts_with('/'), "etcd.local.dataDir", &local.data_dir, "path is not absolute");
             self.args("etcd.local.extraArgs", &local.extra_args);
-            self.no_effect(
-                !local.image_repository.is_empty() || !local.image_tag.is_empty(),
-                "etcd.local",
-                "its image is built from this binary",
-            );
             self.unless(cluster.etcd.external.is_none(), "etcd", "", ".Etcd.Local and .Etcd.External are mutually exclusive");
         }
         if let Some(external) = &cluster.etcd.external {
@@ -330,6 +320,19 @@ impl Check {
     }
 }
 
+fn image_overrides(cluster: &ClusterConfiguration) -> Vec<String> {
+    let mut images = vec![
+        ("dns", &cluster.dns.image_repository, &cluster.dns.image_tag),
+        ("proxy", &cluster.proxy.image_repository, &cluster.proxy.image_tag),
+    ];
+    images.extend(cluster.etcd.local.as_ref().map(|local| ("etcd.local", &local.image_repository, &local.image_tag)));
+    let fields = images
+        .into_iter()
+        .flat_map(|(parent, repository, tag)| [(format!("{parent}.imageRepository"), repository), (format!("{parent}.imageTag"), tag)]);
+    let set = fields.filter(|(_, value)| !value.is_empty()).map(|(field, _)| field);
+    set.chain((cluster.image_repository != IMAGES).then(|| "imageRepository".to_owned())).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -357,8 +360,18 @@ mod tests {
         assert!(faults(|cluster| cluster.kubernetes_version = "v1.35.1".into()).contains("this binary is Kubernetes v1.36.0"));
         assert!(faults(|cluster| cluster.feature_gates = [("RootlessControlPlane".to_owned(), true)].into()).contains("no feature gates"));
         assert!(faults(|cluster| cluster.networking.pod_subnet = "10.96.3.0/24".into()).contains("overlaps"));
-        let both = faults(|cluster| (cluster.certificates_dir, cluster.image_repository) = ("pki".into(), "x".into()));
-        assert!(both.starts_with("[certificatesDir: Invalid value: \"pki\"") && both.contains(", imageRepository"), "{both}");
+        let both = faults(|cluster| (cluster.certificates_dir, cluster.kubernetes_version) = ("pki".into(), "x".into()));
+        assert!(both.starts_with("[certificatesDir: Invalid value: \"pki\"") && both.contains(", kubernetesVersion"), "{both}");
+    }
+
+    #[test]
+    fn image_overrides_only_warn() {
+        let mut cluster = ClusterConfiguration::example();
+        assert!(image_overrides(&cluster).is_empty());
+        (cluster.image_repository, cluster.dns.image_repository) = ("mirror.test".into(), "mirror.test/coredns".into());
+        cluster.etcd.local.as_mut().unwrap().image_tag = "3.6.0".into();
+        assert_eq!(image_overrides(&cluster), ["dns.imageRepository", "etcd.local.imageTag", "imageRepository"]);
+        assert_eq!(faults(|checked| checked.clone_from(&cluster)), "");
     }
 
     #[test]

@@ -77,12 +77,17 @@ fn iptables() -> Result<Vec<Entry<'static>>> {
 
 /// This program under the names of the components that run in pods, with the packet filter's tools, which kube-proxy calls.
 fn program_archive(program: &Path, build_id: Option<Entry<'static>>) -> Result<Vec<u8>> {
-    const NAMES: [&str; 6] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "coredns"];
+    const NAMES: [&str; 8] =
+        ["etcd", "etcdctl", "etcdutl", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "coredns"];
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("reading {}", path.display()));
     let filter = host::programs::find("nft").context("nft is not on PATH. On Debian: apt-get install nftables")?;
     let mut files = vec![filter.clone()];
     files.extend(host::programs::libraries(&filter)?);
     files.extend(host::programs::libraries(program)?);
+    // Guides run `kubectl exec etcd-NODE -- sh -c "etcdctl ..."`. busybox is optional.
+    let shell = host::programs::find("busybox").and_then(|path| Some((read(&path).ok()?, host::programs::libraries(&path).ok()?)));
+    let (shell, libraries) = shell.unzip();
+    files.extend(libraries.into_iter().flatten());
     files.sort();
     files.dedup();
     let mut entries = vec![
@@ -98,6 +103,7 @@ fn program_archive(program: &Path, build_id: Option<Entry<'static>>) -> Result<V
     for file in files {
         entries.push(Entry::File(file.display().to_string().trim_start_matches('/').to_owned(), 0o755, read(&file)?));
     }
+    entries.extend(shell.map(|bytes| Entry::File("bin/sh".into(), 0o755, bytes)));
     entries.extend(older.into_iter().chain(build_id));
     entries.extend(NAMES.iter().map(|name| Entry::Link(format!("usr/local/bin/{name}"), "oxikube")));
     archive(kubeadm::PROGRAM, &entries, json!({ "Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"] }))

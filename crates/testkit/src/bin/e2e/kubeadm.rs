@@ -38,19 +38,31 @@ pub fn run(binary: &Path) -> Result<()> {
 /// Each phase alone, as people call them who do something of their own between them.
 fn phase_by_phase(first: &Cluster, second: &Cluster) -> Result<()> {
     let (config, socket) = (first.host.path("phases.yaml").display().to_string(), endpoint(first));
-    std::fs::write(&config, CONFIGURATION.replace("{name: first,", &format!("{{name: first, criSocket: '{socket}',")))?;
-    for phase in phases(first, "init")? {
+    let text = CONFIGURATION.replace("networking:", "imageRepository: mirror.test/k8s\nnetworking:");
+    std::fs::write(&config, text.replace("{name: first,", &format!("{{name: first, criSocket: '{socket}',")))?;
+    let mut ordered = phases(first, "init")?;
+    // Many guides start the kubelet before its certificates and kubeconfig exist.
+    ordered.sort_by_key(|phase| !["preflight", "kubelet-start"].contains(&phase[0].as_str()));
+    for phase in ordered {
         let more = if phase == ["upload-certs"] { &["--upload-certs", "--config", &config][..] } else { &["--config", &config] };
         kubeadm(first, &[&["init", "phase"], &phase.iter().map(String::as_str).collect::<Vec<_>>()[..], more].concat())?;
     }
     is_ready(first, "first")?;
     a_pod_runs(first)?;
+    etcd_tools(first)?;
     let (line, socket) = (kubeadm(first, &["token", "create", "--print-join-command"])?, endpoint(second));
     let words: Vec<&str> = line.split_whitespace().skip(2).chain(["--node-name", "second", "--cri-socket", &socket]).collect();
     for phase in phases(second, "join")?.iter().filter(|phase| phase.len() == 1) {
         kubeadm(second, &[&["join", "phase", &phase[0]], &words[..]].concat())?;
     }
     is_ready(first, "second")
+}
+
+fn etcd_tools(cluster: &Cluster) -> Result<()> {
+    let script = "cd /etc/kubernetes/pki/etcd && etcdctl --endpoints https://127.0.0.1:2379 --cacert ca.crt --cert server.crt --key server.key \
+        snapshot save /tmp/etcd.db && etcdutl snapshot status /tmp/etcd.db";
+    let exec = ["-n", "kube-system", "exec", "etcd-first", "--", "sh", "-c", script];
+    wait::until(Duration::from_secs(60), "etcdctl saves a snapshot", || cluster.kubectl(&exec).map(drop))
 }
 
 /// Those that the help of a command lists, each with its part where it has some.
