@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::cni::directories::CONFLIST;
 use crate::cni::ipam::Ipam;
-use crate::cni::{attach, ports};
+use crate::cni::{attach, chain, ports};
 use crate::firewall::{self, Passage};
 use crate::plan::{self, Current, NetworkPlan, NodeNetwork, Overlay, Snapshot, TABLE};
 use crate::probe::Prober;
@@ -272,15 +272,10 @@ fn set_links(net: &dyn Net, plan: &NetworkPlan) -> Result<Vec<String>, host::Err
     Ok(failures)
 }
 
-/// Last of all: its presence tells the runtime that pods can be started. Written whole or not at all.
+/// Last of all: its presence tells the runtime that pods can be started.
 fn write_conflist(options: &Options, content: &str) -> Result<(), Error> {
     let path = options.cni_conf_dir.join(CONFLIST);
-    if std::fs::read_to_string(&path).is_ok_and(|old| old == content) {
-        return Ok(());
-    }
-    let new = options.cni_conf_dir.join(format!(".{CONFLIST}.new"));
-    let write = std::fs::create_dir_all(&options.cni_conf_dir).and_then(|()| std::fs::write(&new, content));
-    write.and_then(|()| std::fs::rename(&new, &path)).map_err(|source| Error::File { path, source })
+    chain::update(&path, content).map_err(|source| Error::File { path, source })
 }
 
 /// Ranges that overlap, as events of this node: once each.

@@ -40,6 +40,7 @@ pub mod progress;
 pub mod secrets_encryption;
 pub mod shared_dashboard;
 pub mod shortcut;
+pub mod standard_paths;
 pub mod stop_pods;
 pub mod teardown;
 pub mod unit;

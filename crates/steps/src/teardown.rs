@@ -9,7 +9,7 @@ use node_state::{Installation, Layout};
 
 use crate::stop_pods::{PodShutdown, StopMode};
 use crate::unit::{self, STOP_TIMEOUT};
-use crate::{cleanup, external_cni, external_runtime, shortcut};
+use crate::{cleanup, external_cni, external_runtime, shortcut, standard_paths};
 
 /// `node` is `None` if its first start failed early, or its data directory is gone.
 pub async fn stop_node(layout: &Layout, node: Option<&Installation>, mode: StopMode) -> Result<()> {
@@ -18,7 +18,9 @@ pub async fn stop_node(layout: &Layout, node: Option<&Installation>, mode: StopM
     step("cluster process", shutdown.before(unit::stop(layout, STOP_TIMEOUT)).await?);
     unit::remove(layout)?;
     let own_runtime = node.is_none_or(Installation::has_managed_runtime);
+    standard_paths::bypass_cni_addons(layout).await;
     end_pods(layout, node, own_runtime, &shutdown).await?;
+    standard_paths::withdraw(layout)?;
     if own_runtime {
         step("containerd", containerd::take_down(layout).await?);
     }

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 /// The name of our configuration file; runtimes take the first of the folder.
 pub const CONFLIST: &str = "10-oxikube.conflist";
+pub const PLUGIN: &str = "oxikube";
 /// The plugin's names: its own, and that of the one that runtimes call for each pod's `lo`.
-const NAMES: [&str; 2] = ["oxikube", "loopback"];
+const NAMES: [&str; 2] = [PLUGIN, "loopback"];
 
 /// Where distributions keep the plugins that other networks have in common.
 const COMMON: [&str; 2] = ["/usr/lib/cni", "/usr/libexec/cni"];
@@ -67,20 +68,26 @@ pub fn lend(bin_dir: &Path, executable: &Path) -> io::Result<()> {
     plugins.extend(common.map(|entry| (entry.file_name(), entry.path())));
     for (name, program) in plugins {
         let path = bin_dir.join(name);
-        if path.exists() && !is_lent(&path) {
-            continue;
+        // A power cut can leave a new script empty.
+        if !path.metadata().is_ok_and(|file| file.len() > 0) || is_lent(&path) {
+            wrap(&path, &program)?;
         }
-        // Writing would follow a link that leads nowhere, and make a file there.
-        if path.is_symlink() {
-            std::fs::remove_file(&path)?;
-        }
-        let mut file = std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o755).open(&path)?;
-        write!(file, "#!/bin/sh\n{LENT}\nexec '{}'\n", program.display())?;
     }
     Ok(())
 }
 
-fn is_lent(path: &Path) -> bool {
+/// Writes a script that runs `program`, and that [`take_back`] removes. The rename is safe for a concurrent call, and follows no symlink.
+pub fn wrap(path: &Path, program: &Path) -> io::Result<()> {
+    let script = format!("#!/bin/sh\n{LENT}\nexec '{}' \"$@\"\n", program.to_string_lossy().replace('\'', r"'\''"));
+    if is_lent(path) && std::fs::read(path)? == script.as_bytes() {
+        return Ok(());
+    }
+    let new = path.with_file_name(".oxikube.new");
+    std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o755).open(&new)?.write_all(script.as_bytes())?;
+    std::fs::rename(new, path)
+}
+
+pub fn is_lent(path: &Path) -> bool {
     let mut start = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(100).read_to_end(&mut start));
     read.is_ok() && String::from_utf8_lossy(&start).contains(LENT)
@@ -91,7 +98,10 @@ pub fn take_back(bin_dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
-    entries.flatten().map(|entry| entry.path()).filter(|path| is_lent(path)).try_for_each(std::fs::remove_file)
+    let mut lent: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|path| is_lent(path)).collect();
+    // Our own plugin marks the directory until the others are gone.
+    lent.sort_by_key(|path| path.ends_with(PLUGIN));
+    lent.into_iter().try_for_each(std::fs::remove_file)
 }
 
 /// The pod networks of others that the folder has, in the order in which runtimes take them. Source: libcni, `ConfFiles`. That of `lo` alone, which CRI-O and

@@ -2,6 +2,7 @@
 //! Source: CNI specification 1.1.0 (containernetworking/cni, SPEC.md).
 
 pub mod attach;
+pub mod chain;
 pub mod config;
 pub mod directories;
 pub mod ipam;

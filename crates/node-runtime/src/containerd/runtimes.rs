@@ -11,13 +11,16 @@ use serde_json::{Value, json};
 const RUNC_SHIM: &str = "io.containerd.runc.v2";
 /// Each handler with the binary that provides it. gVisor has its own shim; the others take runc's command line.
 const KNOWN: [(&str, &str); 3] = [("crun", "crun"), ("nvidia", "nvidia-container-runtime"), ("runsc", "containerd-shim-runsc-v1")];
+/// The GPU Operator creates the RuntimeClasses for these itself.
+const NVIDIA_MODES: [(&str, &str); 2] =
+    [("nvidia-cdi", "nvidia-container-runtime.cdi"), ("nvidia-legacy", "nvidia-container-runtime.legacy")];
 /// Where NVIDIA's GPU Operator installs its runtime.
 const NVIDIA_TOOLKIT: &str = "/usr/local/nvidia/toolkit";
 
 /// The installed handlers besides runc.
 pub fn detect() -> Vec<(&'static str, PathBuf)> {
     let find = |binary| Some(Path::new(NVIDIA_TOOLKIT).join(binary)).filter(|path| path.is_file()).or_else(|| host::programs::find(binary));
-    KNOWN.into_iter().filter_map(|(handler, binary)| Some((handler, find(binary)?))).collect()
+    KNOWN.into_iter().chain(NVIDIA_MODES).filter_map(|(handler, binary)| Some((handler, find(binary)?))).collect()
 }
 
 /// containerd's table of runtimes.

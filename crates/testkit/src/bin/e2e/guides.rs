@@ -13,7 +13,7 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// Skips the block on the next line. A reason follows.
 const SKIP: &str = "<!-- not run: ";
 /// Mount points outside /etc, which the test may have to create on the real host.
-const MOUNT_POINTS: [&str; 2] = ["/var/lib/oxikube", "/run/oxikube"];
+const MOUNT_POINTS: [&str; 4] = ["/var/lib/oxikube", "/run/oxikube", "/run/containerd", "/opt/cni"];
 
 const ETCD: &[&str] = &["oxikube etcd --data-dir etcd >etcd.log 2>&1 &", "oxikube etcdctl endpoint health"];
 const CLUSTER: &[&str] = &["export KUBECONFIG=/etc/kubernetes/admin.conf"];

@@ -68,6 +68,7 @@ mod safety;
 mod scheduling;
 mod secrets_encryption;
 mod separate;
+mod standard_paths;
 mod statefulsets;
 mod stores;
 mod streams;
@@ -124,6 +125,8 @@ const HOST_TESTS: &[HostTest] = &[
     ("graceful::down_up_and_file_modes", graceful::run),
     ("external_runtime::on_a_runtime_of_others", external_runtime::run),
     ("third_party_cni::a_network_of_others", third_party_cni::run),
+    ("standard_paths::volumes_cni_and_socket", standard_paths::run),
+    ("upgrades::standard_paths", standard_paths::upgrade),
     ("kubeadm::init_join_reset", kubeadm::run),
     ("ca_rotation::workers_are_confined_and_follow", ca_rotation::run),
     ("machines::join_and_leave", machines::run),
