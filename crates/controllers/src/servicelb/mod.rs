@@ -1,10 +1,13 @@
 //! Gives Services of type LoadBalancer addresses of nodes, where no cloud has a load balancer for them. Upstream's controller of this name asks a cloud
 //! (k8s.io/cloud-provider, service/controller.go); its events are kept.
 
+mod ownership;
 mod plan;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::core::v1::{Node, Service};
 use api::discovery::v1::{EndpointConditions, EndpointSlice};
@@ -13,6 +16,7 @@ use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use self::ownership::{Claim, FIELD_MANAGER, History};
 use self::plan::{is_balanced, is_local, present, view};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -32,6 +36,8 @@ pub struct ServiceLb {
     recorder: Recorder,
     /// Why a Service has no address: said once.
     told: Mutex<HashMap<ObjectKey, String>>,
+    /// By UID.
+    histories: Mutex<HashMap<Option<String>, History>>,
 }
 
 /// Also if it has changed its type: then its addresses go.
@@ -60,7 +66,7 @@ impl ServiceLb {
         services.index(BY_PORT, plan::claims);
         slices.index(BY_SERVICE, |slice| service_of(slice).iter().map(ObjectKey::to_string).collect());
         let (client, recorder) = (context.client(SERVICE_ACCOUNT), context.recorder(SERVICE_ACCOUNT));
-        Self { services, nodes: context.informer(), slices, client, recorder, told: Mutex::default() }
+        Self { services, nodes: context.informer(), slices, client, recorder, told: Mutex::default(), histories: Mutex::default() }
     }
 
     /// The nodes that have serving endpoints of a Service.
@@ -77,11 +83,70 @@ impl ServiceLb {
             [] => Value::Null,
             some => some.iter().map(|ip| json!({ "ip": ip, "ipMode": "VIP" })).collect(),
         };
-        let patch = json!({ "metadata": { "uid": service.metadata.uid }, "status": { "loadBalancer": { "ingress": ingress } } });
+        let patch = json!({ "metadata": { "resourceVersion": service.metadata.resource_version }, "status": { "loadBalancer": { "ingress": ingress } } });
         let api = Api::<Service>::namespaced(self.client.clone(), &key.namespace);
-        match api.patch_status(&key.name, &PatchParams::default(), &Patch::Merge(patch)).await.map_err(Error::from) {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => Ok(()),
+        let params = PatchParams { field_manager: Some(FIELD_MANAGER.into()), ..PatchParams::default() };
+        let written = match api.patch_status(&key.name, &params, &Patch::Merge(patch)).await.map_err(Error::from) {
+            // The change that came first triggers another reconcile.
+            Err(error) if error.is_not_found() || error.is_conflict() => return Ok(()),
+            outcome => outcome?,
+        };
+        if let Some(history) = self.histories.lock().get_mut(&service.metadata.uid) {
+            history.wrote(service, &written, base::clock::monotonic());
+        }
+        if !addresses.is_empty() {
+            self.recorder.event(&client::object_ref(service), EventType::Normal, "EnsuredLoadBalancer", "", "Ensured load balancer");
+        }
+        Ok(())
+    }
+
+    /// Reads the Services that have changed, to learn who wrote their status.
+    async fn observe(&self, cached: Vec<Arc<Service>>) -> Result<Vec<(Arc<Service>, History)>> {
+        let (now, mut observed) = (base::clock::monotonic(), Vec::new());
+        for mut service in cached {
+            let mut history = self.histories.lock().get(&service.metadata.uid).cloned().unwrap_or_else(|| History::new(now));
+            if history.version != service.metadata.resource_version {
+                let key = key_of(&*service);
+                let live = Api::<Service>::namespaced(self.client.clone(), &key.namespace).get_opt(&key.name).await?;
+                let Some(live) = live.filter(|live| is_balanced(live) && live.metadata.uid == service.metadata.uid) else { continue };
+                history.observe(&live, now);
+                service = Arc::new(live);
+            }
+            observed.push((service, history));
+        }
+        *self.histories.lock() = observed.iter().map(|(service, history)| (service.metadata.uid.clone(), history.clone())).collect();
+        Ok(observed)
+    }
+
+    /// The Services that no other load balancer claims, and when that may change by itself.
+    fn unclaimed(&self, observed: Vec<(Arc<Service>, History)>) -> (Vec<Arc<Service>>, Option<Duration>) {
+        let has_rival = observed.iter().any(|(_, history)| history.is_foreign());
+        let (mut ours, mut delays) = (Vec::new(), Vec::new());
+        for (service, history) in observed {
+            let report = |cause: &str| {
+                self.report(
+                    &service,
+                    EventType::Normal,
+                    "LeftToOtherLoadBalancer",
+                    format!("The built-in load balancer skips this Service: {cause}"),
+                )
+            };
+            match history.claim(&service, has_rival, base::clock::monotonic()) {
+                Claim::Ours => ours.push(service),
+                Claim::Foreign(manager) => report(&format!("{manager:?} manages its addresses")),
+                Claim::Undecided(delay) => delays.push(delay),
+                Claim::Contested(delay) => {
+                    report("another controller keeps removing its addresses");
+                    delays.push(delay);
+                }
+            }
+        }
+        (ours, delays.into_iter().min())
+    }
+
+    fn report(&self, service: &Service, type_: EventType, reason: &'static str, note: String) {
+        if self.told.lock().insert(key_of(service), note.clone()).as_ref() != Some(&note) {
+            self.recorder.event(&client::object_ref(service), type_, reason, "", note);
         }
     }
 }
@@ -122,41 +187,36 @@ impl Controller for ServiceLb {
     async fn reconcile(&self, _: &&'static str) -> Result<Next> {
         let (former, balanced): (Vec<_>, Vec<_>) =
             self.services.by_index(BALANCED, BALANCED).into_iter().partition(|service| is_former(service));
+        self.told.lock().retain(|key, _| balanced.iter().any(|service| key_of(&**service) == *key));
+        let (balanced, delay) = self.unclaimed(self.observe(balanced).await?);
+        let next = delay.map_or(Next::Done, Next::After);
         // Thousands of nodes may come one by one.
         if former.is_empty() && balanced.is_empty() {
-            self.told.lock().clear();
-            return Ok(Next::Done);
+            return Ok(next);
         }
         let kubernetes = self.services.get(Some("default"), "kubernetes");
         let claimants = |claim: &str| self.services.by_index(BY_PORT, claim).iter().map(|service| key_of(&**service)).collect();
         let outcomes = plan::plan(balanced, &self.nodes.list(), kubernetes.as_deref(), |key| self.with_endpoints(key), claimants);
-        self.told.lock().retain(|key, _| outcomes.iter().any(|(service, _)| key_of(&**service) == *key));
         for (service, outcome) in outcomes {
-            let (key, regarding) = (key_of(&*service), client::object_ref(&*service));
             let addresses = match outcome {
                 Ok(addresses) => {
-                    self.told.lock().remove(&key);
+                    self.told.lock().remove(&key_of(&*service));
                     addresses
                 }
                 Err(reason) => {
-                    if self.told.lock().insert(key, reason.clone()).as_ref() != Some(&reason) {
-                        let note = format!("Error syncing load balancer: failed to ensure load balancer: {reason}");
-                        self.recorder.event(&regarding, EventType::Warning, "SyncLoadBalancerFailed", "", note);
-                    }
+                    let note = format!("Error syncing load balancer: failed to ensure load balancer: {reason}");
+                    self.report(&service, EventType::Warning, "SyncLoadBalancerFailed", note);
                     Vec::new()
                 }
             };
             if present(&service) != addresses {
                 self.set(&service, &addresses).await?;
-                if !addresses.is_empty() {
-                    self.recorder.event(&regarding, EventType::Normal, "EnsuredLoadBalancer", "", "Ensured load balancer");
-                }
             }
         }
         for service in former {
             self.set(&service, &[]).await?;
         }
-        Ok(Next::Done)
+        Ok(next)
     }
 }
 

@@ -19,6 +19,8 @@ const RESERVED_PORTS: &str = "oxikube.io/reserved-ports";
 /// Assumed for nodes that publish none: SSH, etcd, VXLAN, cluster DNS, kube-proxy.
 const DEFAULT_RESERVED_PORTS: &str = "22/TCP,2379/TCP,2380/TCP,4789/UDP,10053/TCP,10053/UDP,10256/TCP";
 
+const INGRESS_HINT: &str = ", which runs the built-in ingress controller; `--unset ingress` stops that";
+
 /// The addresses, or why there are none.
 pub type Outcome = Result<Vec<IpAddr>, String>;
 
@@ -79,7 +81,9 @@ pub fn plan(
         let present = present(service);
         let conflict = |node: &Node, port: &String| {
             if is_reserved(node, port) {
-                return Some(format!("port {port} is in use on node {}", name(node)));
+                let has_ingress = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key("oxikube.io/ingress"));
+                let hint = if has_ingress && ["80/TCP", "443/TCP"].contains(&port.as_str()) { INGRESS_HINT } else { "" };
+                return Some(format!("port {port} is in use on node {}{hint}", name(node)));
             }
             // An external IP that came later does not displace the load balancer.
             let mut new = internal_ips(node).into_iter().filter(|ip| !present.contains(ip));

@@ -157,7 +157,28 @@ fn load_balancers(cluster: &Cluster) -> Result<()> {
     ensure!(told.contains(r#""localEndpoints":5"#), "{told}");
     cluster.kubectl(&["delete", "service/front"])?;
     address("late", cluster.host.address())?;
+    yields_to_another_balancer(cluster)?;
     cluster.kubectl(&["delete", "service/late"]).map(drop)
+}
+
+/// Writes the status as MetalLB does: with an address from its pool, or with none while it has no pool.
+fn yields_to_another_balancer(cluster: &Cluster) -> Result<()> {
+    let node = cluster.host.address();
+    for (ingress, event, address) in [
+        (r#"[{"ip": "192.0.2.80"}]"#, "manages its addresses", "192.0.2.80"),
+        ("null", "", node),
+        ("null", "", node),
+        ("null", "keeps removing its addresses", ""),
+    ] {
+        let patch = format!(r#"{{"status": {{"loadBalancer": {{"ingress": {ingress}}}}}}}"#);
+        cluster.kubectl(&["patch", "service/late", "--subresource=status", "--type=merge", "--field-manager=other", "-p", &patch])?;
+        wait::until(Duration::from_secs(60), event, || {
+            let events = cluster.kubectl(&["events", "--for", "service/late"])?;
+            if events.contains(event) { Ok(()) } else { bail!("{events}") }
+        })?;
+        cluster.wait_value(&["service", "late"], "{.status.loadBalancer.ingress[*].ip}", address, 60)?;
+    }
+    Ok(())
 }
 
 const HOST_PORT: &str = r#"
