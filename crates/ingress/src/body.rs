@@ -6,11 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::stream::{BoxStream, StreamExt};
 use http_body::{Frame, SizeHint};
 use hyper::body::{Body, Incoming};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
+
+use crate::spool::Spool;
 
 /// So many pieces may wait for a copy's receiver; one that is slower loses its copy, not the client its time.
 const WAITING: usize = 256;
@@ -21,14 +24,36 @@ pub struct RequestBody(Arc<Mutex<Source>>);
 
 enum Source {
     /// The client's. An empty piece tells a copy that it is whole.
-    Client { body: Incoming, copies: Vec<Sender<Bytes>>, is_over: bool, moved: Option<Instant>, received: u64, limit: u64 },
+    Client {
+        body: Incoming,
+        copies: Vec<Sender<Bytes>>,
+        is_over: bool,
+        moved: Option<Instant>,
+        received: u64,
+        limit: u64,
+        replay: Option<Replay>,
+    },
     /// `None`: there was nothing to copy.
     Copy { pieces: Option<Receiver<Bytes>>, is_whole: bool },
 }
 
+/// Data that was read ahead, and precedes the rest of the client's body.
+struct Replay {
+    data: BoxStream<'static, io::Result<Bytes>>,
+    left: u64,
+}
+
 impl RequestBody {
     pub fn new(body: Incoming) -> Self {
-        Self(Arc::new(Mutex::new(Source::Client { body, copies: Vec::new(), is_over: false, moved: None, received: 0, limit: u64::MAX })))
+        Self(Arc::new(Mutex::new(Source::Client {
+            body,
+            copies: Vec::new(),
+            is_over: false,
+            moved: None,
+            received: 0,
+            limit: u64::MAX,
+            replay: None,
+        })))
     }
 
     pub fn empty() -> Self {
@@ -39,6 +64,13 @@ impl RequestBody {
     pub fn limit(&self, bytes: u64) {
         if let Source::Client { limit, .. } = &mut *self.0.lock() {
             *limit = bytes;
+        }
+    }
+
+    /// Puts back what has been read.
+    pub fn unread(&self, spool: Spool) {
+        if let Source::Client { replay, .. } = &mut *self.0.lock() {
+            *replay = (spool.size() > 0).then(|| Replay { left: spool.size(), data: spool.into_stream() });
         }
     }
 
@@ -79,13 +111,29 @@ impl RequestBody {
     }
 }
 
+/// Releases the spool with its last byte, because the request may last much longer.
+fn poll_replay(replay: &mut Option<Replay>, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+    let Some(Replay { data, left }) = replay else { return Poll::Ready(None) };
+    let polled = data.poll_next_unpin(context);
+    if let Poll::Ready(Some(Ok(chunk))) = &polled {
+        *left -= chunk.len() as u64;
+    }
+    replay.take_if(|replay| replay.left == 0);
+    polled
+}
+
 impl Body for RequestBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         match &mut *self.0.lock() {
-            Source::Client { body, copies, is_over, moved, received, limit } => {
+            Source::Client { replay: replay @ Some(_), moved, .. } => {
+                let data = std::task::ready!(poll_replay(replay, context));
+                *moved = Some(base::clock::monotonic());
+                Poll::Ready(data.map(|data| data.map(Frame::data)))
+            }
+            Source::Client { body, copies, is_over, moved, received, limit, .. } => {
                 let polled = Pin::new(&mut *body).poll_frame(context);
                 if let Poll::Ready(Some(Ok(frame))) = &polled {
                     *received += frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -128,6 +176,7 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         match &*self.0.lock() {
+            Source::Client { replay: Some(_), .. } => false,
             Source::Client { body, is_over, .. } => *is_over || body.is_end_stream(),
             Source::Copy { pieces, is_whole } => pieces.is_none() || *is_whole,
         }
@@ -135,9 +184,9 @@ impl Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         match &*self.0.lock() {
-            Source::Client { body, .. } => body.size_hint(),
+            Source::Client { body, replay: None, .. } => body.size_hint(),
             Source::Copy { pieces: None, .. } => SizeHint::with_exact(0),
-            Source::Copy { .. } => SizeHint::default(),
+            Source::Client { .. } | Source::Copy { .. } => SizeHint::default(),
         }
     }
 }

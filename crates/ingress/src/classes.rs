@@ -35,12 +35,19 @@ fn is_marked(class: &IngressClass, key: &str) -> bool {
 pub fn profile(ingress: &Ingress, classes: &[Arc<IngressClass>]) -> Option<Profile> {
     let named = ingress.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_deref());
     let named = named.or(annotation(&ingress.metadata, "kubernetes.io/ingress.class"));
-    let mut own =
-        classes.iter().filter(|class| if named.is_some() { class.metadata.name.as_deref() == named } else { is_marked(class, DEFAULT) });
+    // As in admission, the newest default wins, so ours yields to one that is installed later.
+    let created = |class: &Arc<IngressClass>| class.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let newest = classes.iter().filter(|class| is_marked(class, DEFAULT)).filter_map(created).max();
+    let is_default = |class: &Arc<IngressClass>| is_marked(class, DEFAULT) && created(class) == newest;
+    let mut own = classes.iter().filter(|class| if named.is_some() { class.metadata.name.as_deref() == named } else { is_default(class) });
     if own.clone().any(|class| is_marked(class, ADOPTED)) {
         return Some(Profile::Nginx);
     }
     own.any(|class| class.spec.as_ref().and_then(|spec| spec.controller.as_deref()) == Some(CONTROLLER)).then_some(Profile::Oxikube)
+}
+
+pub fn has_adopted(classes: &[Arc<IngressClass>]) -> bool {
+    classes.iter().any(|class| is_marked(class, ADOPTED))
 }
 
 /// What the API server tells the author of an Ingress that this controller will not serve as written.

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use http::header::{EXPECT, HOST};
+use http::header::{CONTENT_LENGTH, EXPECT, HOST};
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode, Uri};
 use http_body::Body;
 use http_body_util::{BodyExt, Either};
 use hyper::upgrade::OnUpgrade;
@@ -19,6 +19,8 @@ use crate::action::{Mirror, Redirect, Share};
 use crate::body::RequestBody;
 use crate::forward::Downstream;
 use crate::headers;
+use crate::identity::Identity;
+use crate::nginx::Variables;
 use crate::pool::Backends;
 use crate::response::{Delivery, Reply, plain, redirect};
 use crate::routes::{Backend, Route};
@@ -27,6 +29,8 @@ use crate::targets::Targets;
 use crate::upstream::{ATTEMPTS, Failure, UpstreamRequest};
 
 const LINGER: Duration = Duration::from_secs(5);
+/// Between two reads; nginx's `client_body_timeout`.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Exchange<'a> {
     pub state: &'a State,
@@ -47,6 +51,8 @@ pub struct Exchange<'a> {
     /// The groups of the path's regular expression.
     pub captures: Vec<String>,
     pub auth_cookies: Vec<HeaderValue>,
+    /// Only for a route with snippets.
+    pub variables: Option<Box<Variables>>,
 }
 
 pub fn missing_backend(status: StatusCode) -> Reply {
@@ -58,9 +64,17 @@ impl<'a> Exchange<'a> {
         if self.is_tls { "https" } else { "http" }
     }
 
-    /// The path and query.
+    pub fn identity(&self) -> Option<&'a Identity> {
+        self.route.global().map(|_| &*self.view.identity)
+    }
+
+    fn original_uri(&self) -> &Uri {
+        self.variables.as_ref().map_or(&self.head.uri, |variables| &variables.uri)
+    }
+
+    /// The path and query, before any rewrite.
     pub fn target(&self) -> &str {
-        self.head.uri.path_and_query().map_or("/", PathAndQuery::as_str)
+        self.original_uri().path_and_query().map_or("/", PathAndQuery::as_str)
     }
 
     pub fn header(&self, name: &str) -> Cow<'_, str> {
@@ -76,7 +90,7 @@ impl<'a> Exchange<'a> {
     }
 
     pub fn redirect(&self, rule: &Redirect) -> Reply {
-        let uri = &self.head.uri;
+        let uri = self.original_uri();
         let path = rule.path.as_ref().map(|new| self.route.renewed(new, uri.path()));
         let default_port = if self.is_tls { 443 } else { 80 };
         let port = if rule.keeps_client_port { self.authority.port_u16().unwrap_or(default_port) } else { self.downstream.port };
@@ -119,6 +133,31 @@ impl<'a> Exchange<'a> {
         Some(Failure::BodyTooLarge.response())
     }
 
+    /// Reads the whole body and declares its length, without which WSGI and FastCGI applications see no body.
+    pub async fn buffer_body(&mut self) -> Result<(), Failure> {
+        let mut spool = self.state.spool_space.spool();
+        while let Some(frame) = tokio::time::timeout(BODY_TIMEOUT, self.body.frame()).await.map_err(|_| Failure::BodyTimeout)? {
+            let failure = match frame.map(|frame| frame.into_data().unwrap_or_default()) {
+                Ok(data) => match spool.push(&data, &self.state.spool_space).await {
+                    Ok(()) => continue,
+                    // The rest can stream without changing what the backend receives.
+                    Err(_) if self.head.headers.contains_key(CONTENT_LENGTH) => break,
+                    Err(error) => Failure::Spool(error.kind()),
+                },
+                Err(_) if self.body.is_too_large() => Failure::BodyTooLarge,
+                Err(_) => Failure::InvalidBody,
+            };
+            self.discard_body();
+            return Err(failure);
+        }
+        // hyper can report a reset HTTP/2 stream as the end of its body. This lets it cancel the request instead.
+        tokio::task::yield_now().await;
+        self.head.headers.entry(CONTENT_LENGTH).or_insert(spool.size().into());
+        self.head.headers.remove(EXPECT);
+        self.body.unread(spool);
+        Ok(())
+    }
+
     /// Closing a connection with unread data resets it, and the client would lose the response.
     fn discard_body(&self) {
         let Some(mut body) = self.body.detach() else { return };
@@ -141,6 +180,7 @@ impl<'a> Exchange<'a> {
             body: self.body.clone(),
             transport: &self.route.action.transport,
             upgrades: self.upgrade.is_some(),
+            identity: self.identity(),
         };
         let outcome = request.send(pool, pods, targets.protocol).await;
         if let Some(original) = original {
@@ -172,7 +212,7 @@ impl<'a> Exchange<'a> {
         let pods: Vec<SocketAddr> = targets.in_turn().take(ATTEMPTS).collect();
         let (head, body, action, protocol) = (self.head.clone(), self.body.copy(), self.route.action.clone(), targets.protocol);
         self.downstream.spawner.spawn(async move {
-            let request = UpstreamRequest { head: &head, body, transport: &action.transport, upgrades: false };
+            let request = UpstreamRequest { head: &head, body, transport: &action.transport, upgrades: false, identity: None };
             if let Ok((mut response, _)) = request.send(&pool, pods.into_iter(), protocol).await {
                 while let Some(Ok(_)) = response.frame().await {}
             }

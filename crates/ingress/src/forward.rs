@@ -11,7 +11,8 @@ use hyper::body::Incoming;
 
 use crate::body::RequestBody;
 use crate::exchange::{Exchange, missing_backend};
-use crate::nginx::{self, ClientCertificate};
+use crate::nginx::{self, ClientCertificate, Variables};
+use crate::proxy_protocol::Proxied;
 use crate::response::{Delivery, Reply, ResponseBody, plain};
 use crate::routes::Question;
 use crate::state::{State, View};
@@ -31,12 +32,23 @@ pub struct Downstream {
     pub has_ingresses: bool,
     /// `None` unless the handshake requested one.
     pub certificate: Option<ClientCertificate>,
+    pub proxied: Option<Proxied>,
     pub origin: [(HeaderName, HeaderValue); 4],
 }
 
 impl Downstream {
     pub fn new(connection: Connection, spawner: Spawner, peer: IpAddr, port: u16, is_tls: bool, has_ingresses: bool) -> Self {
-        Self { connection, spawner, peer, port, is_tls, has_ingresses, certificate: None, origin: headers::origin(peer, port, is_tls) }
+        Self {
+            connection,
+            spawner,
+            peer,
+            port,
+            is_tls,
+            has_ingresses,
+            certificate: None,
+            proxied: None,
+            origin: headers::origin(peer, port, is_tls),
+        }
     }
 }
 
@@ -94,10 +106,11 @@ fn route<'a>(
     let namespace = subrequest.and_then(|own| own.namespace);
     let route = view.routes.find(&host, &question).filter(|route| namespace.is_none_or(|wanted| route.source.namespace == wanted));
     let route = route.ok_or((StatusCode::NOT_FOUND, "no rule matches this request"))?;
-    let forwarded = route.global().and_then(|global| global.real_ip.as_ref()?.client(downstream.peer, &head.headers));
+    let forwarded = route.global().and_then(|global| global.real_ip.as_ref()?.client(downstream.peer, downstream.proxied, &head.headers));
     let (client, is_tls) = subrequest.map(|own| (own.client, Some(own.is_tls))).or(forwarded).unwrap_or((downstream.peer, None));
     let (is_tls, is_subrequest) = (is_tls.unwrap_or(downstream.is_tls), subrequest.is_some());
     delivery.record.route = route.metrics.clone().filter(|_| !is_subrequest);
+    let variables = route.action.location.as_ref().and_then(|location| location.snippets().next()).map(|_| Box::new(Variables::new(&head)));
     headers::remove_hop_by_hop(&mut head.headers, upgrade.is_some());
     if head.version == Version::HTTP_2 {
         headers::join_cookies(&mut head.headers);
@@ -120,6 +133,7 @@ fn route<'a>(
         is_subrequest,
         captures,
         auth_cookies,
+        variables,
     })
 }
 

@@ -35,6 +35,12 @@ pub fn is_framing(name: &HeaderName) -> bool {
     [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE].contains(name)
 }
 
+/// All values of a header as one.
+pub fn joined(headers: &HeaderMap, name: &str) -> String {
+    let values: Vec<_> = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+    values.join(if name == COOKIE { "; " } else { ", " })
+}
+
 pub fn parse_target(target: &str) -> Option<Uri> {
     target.parse::<PathAndQuery>().ok().map(Uri::from)
 }

@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use http::{Request, Response};
 use http_body::{Frame, SizeHint};
 use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1::{Connection, SendRequest, handshake};
+use hyper::client::conn::http1::{Builder, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -21,16 +21,35 @@ use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use crate::body::RequestBody;
-use crate::upstream::{CONNECT_TIMEOUT, IDLE};
+use crate::identity::{self, Identity};
+use crate::upstream::{CONNECT_TIMEOUT, IDLE, MAX_HEADER_COUNT};
 
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Bounds connections to pods: a single HTTP/2 client connection can need hundreds.
 static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(connections::Budget::of_process().ingress_backends));
 
+/// Requests share a connection only if they agree on all of this.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Endpoint {
+    pub address: SocketAddr,
+    /// NetworkPolicies may have admitted the connection as ingress-nginx's.
+    pub is_nginx: bool,
+    /// For header names without a recorded case, which for an HTTP/1 client are those that the proxy adds.
+    pub title_case: bool,
+}
+
+impl Endpoint {
+    pub fn http1(self) -> Builder {
+        let mut builder = Builder::new();
+        builder.preserve_header_case(true).title_case_headers(self.title_case).max_headers(MAX_HEADER_COUNT);
+        builder
+    }
+}
+
 struct BackendConnection {
     permit: SemaphorePermit<'static>,
-    pod: SocketAddr,
+    pod: Endpoint,
     asks: SendRequest<RequestBody>,
     wire: Wire,
 }
@@ -40,7 +59,7 @@ type Wire = Box<Connection<TokioIo<TcpStream>, RequestBody>>;
 
 #[derive(Default)]
 struct Kept {
-    connections: HashMap<SocketAddr, Vec<(BackendConnection, Instant)>>,
+    connections: HashMap<Endpoint, Vec<(BackendConnection, Instant)>>,
     is_watched: bool,
 }
 
@@ -59,7 +78,8 @@ pub enum Fault {
 
 /// `make`: the request, perhaps once more. `repeats`: it does no harm if the pod hears it twice.
 pub async fn ask(
-    pod: SocketAddr,
+    pod: Endpoint,
+    identity: Option<&Identity>,
     connect_timeout: Duration,
     make: impl Fn() -> Request<RequestBody>,
     repeats: bool,
@@ -72,31 +92,35 @@ pub async fn ask(
             Err(_) => {}
         }
     }
-    let connection = BackendConnection::open(pod, connect_timeout).await?;
+    let connection = BackendConnection::open(pod, identity, connect_timeout).await?;
     connection.ask(make()).await.map_err(|(error, _)| Fault::Broken(error.to_string()))
 }
 
-fn kept(pod: SocketAddr) -> Option<BackendConnection> {
+fn kept(pod: Endpoint) -> Option<BackendConnection> {
     KEPT.with_borrow_mut(|kept| kept.connections.get_mut(&pod)?.pop()).map(|(connection, _)| connection)
 }
 
 /// The permit must live as long as the connection.
-pub async fn connect(pod: SocketAddr, timeout: Duration) -> Result<(TcpStream, SemaphorePermit<'static>), Fault> {
+pub async fn connect(
+    pod: Endpoint,
+    identity: Option<&Identity>,
+    timeout: Duration,
+) -> Result<(TcpStream, SemaphorePermit<'static>), Fault> {
     if SOCKETS.available_permits() == 0 {
         KEPT.with_borrow_mut(|kept| kept.connections.clear());
     }
     let permit = tokio::time::timeout(CONNECT_TIMEOUT, SOCKETS.acquire()).await.ok().and_then(Result::ok);
     let permit = permit.ok_or_else(|| Fault::Connect("too many connections to backends".into()))?;
-    let stream = tokio::time::timeout(timeout, TcpStream::connect(pod)).await;
+    let stream = tokio::time::timeout(timeout, identity::connect(pod.address, identity)).await;
     let stream = stream.map_err(|_| Fault::Connect("timed out".into()))?.map_err(|error| Fault::Connect(error.to_string()))?;
     stream.set_nodelay(true).map_err(|error| Fault::Connect(error.to_string()))?;
     Ok((stream, permit))
 }
 
 impl BackendConnection {
-    async fn open(pod: SocketAddr, timeout: Duration) -> Result<Self, Fault> {
-        let (stream, permit) = connect(pod, timeout).await?;
-        let (asks, wire) = handshake(TokioIo::new(stream)).await.map_err(|error| Fault::Broken(error.to_string()))?;
+    async fn open(pod: Endpoint, identity: Option<&Identity>, timeout: Duration) -> Result<Self, Fault> {
+        let (stream, permit) = connect(pod, identity, timeout).await?;
+        let (asks, wire) = pod.http1().handshake(TokioIo::new(stream)).await.map_err(|error| Fault::Broken(error.to_string()))?;
         Ok(Self { permit, pod, asks, wire: Box::new(wire) })
     }
 
@@ -252,9 +276,10 @@ mod tests {
         address
     }
 
-    async fn heard(pod: SocketAddr, repeats: bool) -> Option<Bytes> {
+    async fn heard(address: SocketAddr, repeats: bool) -> Option<Bytes> {
+        let pod = Endpoint { address, is_nginx: false, title_case: false };
         let make = || Request::get("/").header("host", "x").body(RequestBody::empty()).unwrap();
-        Some(ask(pod, CONNECT_TIMEOUT, make, repeats).await.ok()?.into_body().collect().await.unwrap().to_bytes())
+        Some(ask(pod, None, CONNECT_TIMEOUT, make, repeats).await.ok()?.into_body().collect().await.unwrap().to_bytes())
     }
 
     #[tokio::test]

@@ -12,10 +12,12 @@ mod classes;
 mod controller;
 mod datagrams;
 mod exchange;
+mod external_name;
 mod forward;
 pub mod gateway;
 mod headers;
 mod hosts;
+mod identity;
 mod keepalive;
 mod lenient;
 mod listen;
@@ -24,9 +26,12 @@ mod nodes;
 mod ownership;
 mod paths;
 mod pool;
+mod proxy_protocol;
 mod references;
+mod resolver;
 mod response;
 mod routes;
+mod spool;
 mod state;
 mod status;
 mod stream;
@@ -66,6 +71,8 @@ pub struct Options {
     pub cluster_domain: String,
     /// The pod and Service CIDRs, which `auth-url` reaches only by the name of a Service.
     pub cluster_cidrs: Vec<ipnet::IpNet>,
+    /// For the unnamed files that hold large request bodies.
+    pub spool_directory: std::path::PathBuf,
 }
 
 #[derive(Clone)]

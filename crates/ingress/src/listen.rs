@@ -25,8 +25,8 @@ use crate::nginx::ClientCertificate;
 use crate::routes::Mode;
 use crate::state::State;
 use crate::supervised::Spawner;
-use crate::upstream::MAX_HEADERS;
-use crate::{Error, datagrams, stream};
+use crate::upstream::{MAX_HEADER_COUNT, MAX_HEADERS};
+use crate::{Error, datagrams, proxy_protocol, stream};
 
 /// Ends an idle connection that has not finished its graceful shutdown.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -198,7 +198,7 @@ impl ListenerContext {
     }
 }
 
-async fn connection(stream: TcpStream, peer: SocketAddr, slot: &Connection, context: ListenerContext) -> Result<(), String> {
+async fn connection(mut stream: TcpStream, peer: SocketAddr, slot: &Connection, context: ListenerContext) -> Result<(), String> {
     let ListenerContext { port, has_ingresses, .. } = context;
     let mut downstream = Downstream::new(slot.clone(), context.spawner, peer.ip(), port, context.tls.is_some(), has_ingresses);
     if context.is_whole {
@@ -206,13 +206,18 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: &Connection, cont
         let _active = slot.activate();
         return way.pass(stream).await;
     }
+    if has_ingresses && context.state.view.read().accepts_proxy_protocol {
+        let header = async { proxy_protocol::read(&mut stream, peer.ip()).await.map_err(|error| format!("PROXY protocol: {error}")) };
+        downstream.proxied = in_time(header).await?;
+    }
     let Some([acceptor, mutual]) = context.tls else { return serve(Box::new(stream), downstream, context.state).await };
     // No view is held across an await: a connection may outlive thousands of them.
     let view = || context.state.view.read().clone();
     let mut is_mutual = false;
     if view().routes.has_streams(port) || (has_ingresses && view().routes.needs_server_name()) {
         let name = in_time(stream::server_name(&stream)).await?;
-        let found = view().passthrough(&name, peer.ip()).filter(|_| has_ingresses).or_else(|| view().way_of_name(&name, port));
+        let found =
+            view().passthrough(&name, peer.ip(), downstream.proxied).filter(|_| has_ingresses).or_else(|| view().way_of_name(&name, port));
         is_mutual = has_ingresses && view().routes.requests_certificate(&name);
         let _active = slot.activate();
         match found {
@@ -229,7 +234,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: &Connection, cont
 
 /// A handshake, or a part of one.
 async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| "the TLS handshake took too long".to_owned())?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| "the handshake took too long".to_owned())?
 }
 
 async fn serve(stream: wire::Stream, downstream: Downstream, state: Arc<State>) -> Result<(), String> {
@@ -239,7 +244,7 @@ async fn serve(stream: wire::Stream, downstream: Downstream, state: Arc<State>) 
         async move { Ok::<_, Infallible>(forward(&shared.0, &shared.1, request).await.map(|body| TrackedBody::new(body, active))) }
     });
     let mut builder = Builder::new(shared.1.spawner.clone());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).preserve_header_case(true).max_headers(MAX_HEADER_COUNT);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(250).max_header_list_size(MAX_HEADERS).keep_alive_interval(PING_EVERY);
     let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(Lenient::new(stream)), service));
     // hyper's own timeout covers neither HTTP/2 nor a client that has sent nothing.

@@ -19,6 +19,7 @@ pub struct NodeFacts {
     pub published: Vec<IpAddr>,
     /// Including those of its pod bridge and overlay device.
     pub addresses: Vec<IpAddr>,
+    pub bridge: Vec<IpAddr>,
 }
 
 impl NodeFacts {
@@ -30,7 +31,8 @@ impl NodeFacts {
         let serves = is_ready && has(ENABLED_LABEL) && (is_control_plane || is_approved);
         let listed = || node.status.iter().flat_map(|status| status.addresses.iter().flatten());
         let cidrs = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten()).filter_map(|cidr| cidr.parse::<IpNet>().ok());
-        let devices = cidrs.flat_map(|cidr| cidr.hosts().find(|host| *host != cidr.network()).into_iter().chain([cidr.network()]));
+        let bridge: Vec<IpAddr> = cidrs.clone().filter_map(|cidr| cidr.hosts().find(|host| *host != cidr.network())).collect();
+        let devices = cidrs.map(|cidr| cidr.network()).chain(bridge.clone());
         Self {
             is_control_plane,
             is_approved,
@@ -39,6 +41,7 @@ impl NodeFacts {
                 .filter_map(|entry| entry.address.parse().ok())
                 .collect(),
             addresses: listed().filter_map(|entry| entry.address.parse().ok()).chain(devices).collect(),
+            bridge,
         }
     }
 }

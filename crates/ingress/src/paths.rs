@@ -28,6 +28,11 @@ pub fn plain(path: &str) -> (Cow<'_, str>, bool) {
     (plain.into(), has_dots)
 }
 
+/// The form that nginx matches locations against.
+pub fn decoded(path: &str) -> String {
+    percent_decode_str(&plain(path).0).decode_utf8_lossy().into_owned()
+}
+
 /// Only what may stand in a path as it is (RFC 3986, 3.3); the other escapes are in capitals.
 fn unescaped(path: &str) -> String {
     let mut pieces = path.split('%');

@@ -1,6 +1,5 @@
 //! Connections to pods that `keepalive` does not serve: with TLS, with HTTP/2, and those that become another protocol. Each has a task of its own, and all threads share them.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
@@ -17,7 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
 use crate::gateway::Trust;
-use crate::keepalive::{self, Fault, SWEEP_INTERVAL};
+use crate::keepalive::{self, Endpoint, Fault, SWEEP_INTERVAL};
 use crate::upstream::{IDLE, MAX_HEADERS, Protocol, UpstreamRequest};
 use crate::verified;
 
@@ -38,7 +37,7 @@ pub struct Secured {
     pub name: ServerName<'static>,
 }
 
-type Way = (SocketAddr, Protocol);
+type Way = (Endpoint, Protocol);
 /// What comes of opening a connection, for all who wait for it. `None`: the pod speaks HTTP/1.1, so each needs its own.
 type Dial = OnceCell<Result<Option<http2::SendRequest<RequestBody>>, Fault>>;
 
@@ -139,12 +138,12 @@ impl Backends {
     async fn open(&self, way: Way, request: &UpstreamRequest<'_>) -> Result<Asks, Fault> {
         let ((pod, protocol), upgrades, timeout) = (way, request.upgrades, request.transport.connect_timeout);
         let mut is_http2 = protocol == Protocol::Http2 && !upgrades;
-        let (stream, permit) = keepalive::connect(pod, timeout).await?;
+        let (stream, permit) = keepalive::connect(pod, request.identity, timeout).await?;
         let stream: wire::Stream = if self.has_tls(protocol) {
             let mut config = ClientConfig::clone(&self.tls);
             let offered = [(!upgrades).then(|| b"h2".to_vec()), (!is_http2).then(|| b"http/1.1".to_vec())];
             config.alpn_protocols = offered.into_iter().flatten().collect();
-            let name = self.secured.as_ref().map_or_else(|| pod.ip().into(), |secured| secured.name.clone());
+            let name = self.secured.as_ref().map_or_else(|| pod.address.ip().into(), |secured| secured.name.clone());
             let stream = tokio::time::timeout(timeout, TlsConnector::from(Arc::new(config)).connect(name, stream)).await;
             let stream = stream.map_err(|_| Fault::Connect("its TLS handshake takes too long".into()))?;
             let stream = stream.map_err(|error| Fault::Connect(error.to_string()))?;
@@ -155,7 +154,7 @@ impl Backends {
         };
         let (stream, failed) = (TokioIo::new(stream), |error: hyper::Error| Fault::Connect(error.to_string()));
         if !is_http2 {
-            let (asks, connection) = http1::handshake(stream).await.map_err(failed)?;
+            let (asks, connection) = pod.http1().handshake(stream).await.map_err(failed)?;
             tokio::spawn(async move { (connection.with_upgrades().await, permit) });
             return Ok(Asks::One(asks));
         }

@@ -16,6 +16,7 @@ use http::{Method, Uri};
 use jiff::Timestamp;
 use regex::Regex;
 
+pub use self::ingresses::backends_of;
 use crate::action::{Action, NewPath};
 use crate::nginx::{Global, Pattern, Policy};
 use crate::ownership::{Access, HostMap, INGRESS_PORTS, Owners};

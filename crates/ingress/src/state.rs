@@ -10,9 +10,12 @@ use parking_lot::RwLock;
 use crate::Error;
 use crate::action::Action;
 use crate::certificates::Certificates;
+use crate::external_name::ExternalName;
+use crate::identity::Identity;
 use crate::listen::Gate;
 use crate::pool::Backends;
 use crate::routes::{Backend, Routes, Source};
+use crate::spool::Space;
 use crate::targets::Targets;
 use crate::telemetry::{AccessLog, Metrics, RouteMetrics};
 
@@ -20,6 +23,7 @@ pub struct State {
     pub view: RwLock<Arc<View>>,
     pub certificates: Arc<Certificates>,
     pub backends: Backends,
+    pub spool_space: Space,
     pub http_port: u16,
     pub https_port: u16,
     pub cluster_domain: String,
@@ -39,6 +43,12 @@ pub struct View {
     pub targets: HashMap<Backend, Targets>,
     /// The addresses of all nodes.
     pub nodes: HashSet<IpAddr>,
+    /// Only routes of an ingress-nginx class may use these.
+    pub external_names: HashMap<Backend, ExternalName>,
+    /// The addresses of all Services; empty without `external_names`.
+    pub services: HashSet<IpAddr>,
+    pub identity: Arc<Identity>,
+    pub accepts_proxy_protocol: bool,
 }
 
 impl State {
@@ -53,6 +63,7 @@ impl State {
             cluster_domain: options.cluster_domain.clone(),
             cluster_cidrs: options.cluster_cidrs.clone(),
             access_log: None,
+            spool_space: Space::new(options.spool_directory.clone()),
             unrouted: metrics.of(&Source::default(), Vec::new()),
             metrics,
         })

@@ -1,6 +1,7 @@
 //! Connections that go on to a pod whole, by their port or by the name that their TLS asks for: TCPRoutes and TLSRoutes of the Gateway API.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::server::Acceptor;
@@ -10,15 +11,17 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::action::Action;
+use crate::identity::{self, Identity};
 use crate::listen::Gate;
 use crate::pool::Secured;
+use crate::proxy_protocol::Proxied;
 use crate::routes::Mode;
 use crate::state::View;
 use crate::upstream::{ATTEMPTS, CONNECT_TIMEOUT};
 
 /// Longer than any hello that is sent.
 const MAX_HELLO: usize = 16 * 1024;
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The name that a client asks for, empty for none. Takes nothing out of the connection.
 pub async fn server_name(stream: &TcpStream) -> Result<String, String> {
@@ -48,7 +51,7 @@ pub async fn server_name(stream: &TcpStream) -> Result<String, String> {
 pub async fn accept(acceptor: &TlsAcceptor, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
     let mut config = (**acceptor.config()).clone();
     config.alpn_protocols.clear();
-    TlsAcceptor::from(std::sync::Arc::new(config)).accept(stream).await.map_err(|error| format!("TLS: {error}"))
+    TlsAcceptor::from(Arc::new(config)).accept(stream).await.map_err(|error| format!("TLS: {error}"))
 }
 
 /// The pods that a connection may go on to, the one whose turn it is first.
@@ -56,6 +59,7 @@ pub struct Way {
     pub pods: Vec<SocketAddr>,
     /// Where they have to prove who they are.
     secured: Option<Secured>,
+    identity: Option<Arc<Identity>>,
 }
 
 impl View {
@@ -71,9 +75,9 @@ impl View {
     }
 
     /// For a host of an Ingress with `ssl-passthrough`.
-    pub fn passthrough(&self, name: &str, client: IpAddr) -> Option<(Mode, Result<Way, String>)> {
+    pub fn passthrough(&self, name: &str, peer: IpAddr, proxied: Option<Proxied>) -> Option<(Mode, Result<Way, String>)> {
         let action = self.routes.passthrough(name)?;
-        let is_allowed = action.location.as_ref().is_some_and(|location| location.allows_passthrough(client));
+        let is_allowed = action.location.as_ref().is_some_and(|location| location.allows_passthrough(peer, proxied));
         Some((Mode::Passthrough, if is_allowed { self.way_of(Some(action), false) } else { Err("the client is not allowed".into()) }))
     }
 
@@ -87,7 +91,8 @@ impl View {
             Some(None) => return Err("its Service cannot be verified: see its BackendTLSPolicy".into()),
             Some(Some(backends)) => backends.secured.clone(),
         };
-        Ok(Way { pods: targets.in_turn().take(ATTEMPTS).collect(), secured })
+        let identity = action.and_then(|action| action.location.as_ref()?.policy.global.as_ref()).map(|_| self.identity.clone());
+        Ok(Way { pods: targets.in_turn().take(ATTEMPTS).collect(), secured, identity })
     }
 }
 
@@ -95,7 +100,9 @@ impl Way {
     /// Connects the client with a pod until either ends.
     pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(self, client: S) -> Result<(), String> {
         for address in self.pods {
-            let Ok(Ok(server)) = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else { continue };
+            let Ok(Ok(server)) = tokio::time::timeout(CONNECT_TIMEOUT, identity::connect(address, self.identity.as_deref())).await else {
+                continue;
+            };
             server.set_nodelay(true).map_err(|error| error.to_string())?;
             let Some(Secured { connector, name }) = self.secured else { return join(client, server).await };
             let server = tokio::time::timeout(CONNECT_TIMEOUT, connector.connect(name, server)).await;

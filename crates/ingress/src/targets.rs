@@ -58,6 +58,16 @@ impl Targets {
         Some(Self { addresses, next: AtomicUsize::new(0), protocol, secured: None })
     }
 
+    pub fn outside(addresses: Vec<SocketAddr>) -> Self {
+        Self { addresses, next: AtomicUsize::new(rand::random::<u16>().into()), ..Self::default() }
+    }
+
+    /// A copy that starts with the pod whose turn it is.
+    pub fn for_one_request(&self) -> Self {
+        let next = AtomicUsize::new(self.next.fetch_add(1, Ordering::Relaxed));
+        Self { addresses: self.addresses.clone(), next, protocol: self.protocol, secured: self.secured.clone() }
+    }
+
     /// `usual`: where pods have to prove nothing.
     pub fn ways<'a>(&'a self, usual: &'a Backends) -> Option<&'a Backends> {
         self.secured.as_ref().map_or(Some(usual), Option::as_ref)

@@ -7,11 +7,12 @@ use std::time::Duration;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::uri::{PathAndQuery, Scheme};
-use http::{Request, Response, StatusCode, Uri};
+use http::{Request, Response, StatusCode, Uri, Version};
 use hyper::body::Body;
 
 use crate::body::RequestBody;
-use crate::keepalive::{self, Fault, UpstreamBody};
+use crate::identity::Identity;
+use crate::keepalive::{self, Endpoint, Fault, UpstreamBody};
 use crate::pool::Backends;
 use crate::response::{Reply, plain};
 
@@ -22,6 +23,8 @@ pub const IDLE: Duration = Duration::from_secs(60);
 pub const ATTEMPTS: usize = 3;
 /// Bytes of headers in HTTP/2: the cookies of a single sign-on are more than the library's 16 KiB.
 pub const MAX_HEADERS: u32 = 64 * 1024;
+/// In HTTP/1; hyper's default is 100.
+pub const MAX_HEADER_COUNT: usize = 1000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Protocol {
@@ -96,14 +99,31 @@ pub enum Failure {
     InvalidPath,
     #[error("the request body exceeds proxy-body-size")]
     BodyTooLarge,
+    #[error("the request body is incomplete or malformed")]
+    InvalidBody,
+    #[error("the request body did not arrive in time")]
+    BodyTimeout,
+    #[error("the node cannot buffer the request body: {0}")]
+    Spool(std::io::ErrorKind),
+    #[error("the ExternalName cannot be resolved")]
+    Dns,
+    #[error("the ExternalName's address is not allowed")]
+    Forbidden,
+    #[error("the ExternalName leads back to an ingress controller")]
+    Loop,
+    #[error("a snippet loops or is too costly for this request")]
+    Snippet,
 }
 
 impl Failure {
     pub fn response(self) -> Reply {
         let status = match self {
-            Self::NoPods => StatusCode::SERVICE_UNAVAILABLE,
+            Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::Loop => StatusCode::LOOP_DETECTED,
+            Self::Snippet => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::NoPods | Self::Spool(_) | Self::Dns | Self::Forbidden => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
-            Self::InvalidPath => StatusCode::BAD_REQUEST,
+            Self::InvalidPath | Self::InvalidBody => StatusCode::BAD_REQUEST,
             Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Unreachable | Self::Interrupted | Self::Unverifiable | Self::Coding => StatusCode::BAD_GATEWAY,
         };
@@ -117,6 +137,8 @@ pub struct UpstreamRequest<'a> {
     pub transport: &'a Transport,
     /// The connection is to be used for another protocol afterwards.
     pub upgrades: bool,
+    /// Set for a route of an ingress-nginx class.
+    pub identity: Option<&'a Identity>,
 }
 
 impl UpstreamRequest<'_> {
@@ -167,11 +189,13 @@ impl UpstreamRequest<'_> {
     async fn attempt(&self, pool: &Backends, pod: SocketAddr, protocol: Protocol) -> Result<Response<UpstreamBody>, Failure> {
         // RFC 9110, 9.2.2.
         let repeats = self.head.method.is_idempotent() && self.body.is_end_stream();
+        let is_nginx = self.identity.is_some();
+        let endpoint = Endpoint { address: pod, is_nginx, title_case: is_nginx && self.head.version != Version::HTTP_2 };
         let outcome = if protocol == Protocol::Http && pool.secured.is_none() && !self.upgrades {
-            keepalive::ask(pod, self.transport.connect_timeout, || self.in_http1(), repeats).await
+            keepalive::ask(endpoint, self.identity, self.transport.connect_timeout, || self.in_http1(), repeats).await
         } else {
             // Boxed: a TLS handshake is large, and every request would carry it.
-            Box::pin(pool.ask((pod, protocol), self, repeats)).await.map(|response| response.map(UpstreamBody::from))
+            Box::pin(pool.ask((endpoint, protocol), self, repeats)).await.map(|response| response.map(UpstreamBody::from))
         };
         let (failure, error) = match outcome {
             Ok(response) => return Ok(response),
@@ -188,6 +212,8 @@ impl UpstreamRequest<'_> {
 
     pub fn in_http1(&self) -> Request<RequestBody> {
         let mut request = self.request(self.target().into());
+        // hyper keeps the original case of header names there.
+        request.extensions_mut().clone_from(&self.head.extensions);
         // Else the library would drop such a body of a GET.
         if !self.body.is_end_stream() && !request.headers().contains_key(CONTENT_LENGTH) {
             request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::{Namespace, ObjectReference, Pod};
+use api::core::v1::{Namespace, Node, ObjectReference, Pod};
 use api::networking::v1::NetworkPolicy;
 use base::{Backoff, Tasks};
 use client::{Client, Delta, EventType, Informers, ObjectKey, Recorder, Subscription, key_of, object_ref};
@@ -17,7 +17,7 @@ use crate::definitions::{self, Change as Wide};
 use crate::gate::{self, Arrival, Waiting};
 use crate::model::{self, Policy};
 use crate::wide::WidePolicy;
-use crate::{TABLE, Writer};
+use crate::{TABLE, Writer, ingress_controller};
 
 /// How often somebody else's changes of the packet filter are looked for.
 const LOOK_EVERY: Duration = Duration::from_millis(800);
@@ -37,7 +37,7 @@ pub struct Agent {
     /// Tells when `wide` has brought all that was there at first.
     wide_ready: oneshot::Receiver<()>,
     /// Watched from the first policy on: a cluster without policies does not pay for them.
-    others: Option<(Subscription<Namespace>, Subscription<Pod>)>,
+    others: Option<(Subscription<Namespace>, Subscription<Pod>, Subscription<Node>)>,
     /// Which pods got which addresses here, as the plugin told it: the API hears of it later.
     early: HashMap<ObjectKey, Arrival>,
     waiting: Vec<Waiting>,
@@ -118,7 +118,8 @@ impl Agent {
         let Self { others, policies, wide, arrivals, writer, net, .. } = self;
         let others = async {
             match others {
-                Some((namespaces, pods)) => tokio::select! {
+                Some((namespaces, pods, nodes)) => tokio::select! {
+                    _ = nodes.recv() => Change::IngressNodes,
                     delta = namespaces.recv() => Change::Namespace(delta),
                     delta = pods.recv() => Change::Pod(delta),
                 },
@@ -145,14 +146,18 @@ impl Agent {
         }
         if self.others.is_none() && self.writer.cluster.has_policies() {
             let (namespaces, pods) = (self.informers.of::<Namespace>(), self.informers.of::<Pod>());
-            self.others = Some((namespaces.subscribe(), pods.subscribe()));
-            tokio::join!(namespaces.synced(), pods.synced());
+            let nodes = self.informers.selected::<Node>("", ingress_controller::ENABLED_LABEL);
+            self.others = Some((namespaces.subscribe(), pods.subscribe(), nodes.subscribe()));
+            tokio::join!(namespaces.synced(), pods.synced(), nodes.synced());
         }
-        while let Some(delta) = self.others.as_mut().and_then(|(namespaces, _)| namespaces.try_recv()) {
+        while let Some(delta) = self.others.as_mut().and_then(|(namespaces, ..)| namespaces.try_recv()) {
             self.apply(Change::Namespace(delta));
         }
-        while let Some(delta) = self.others.as_mut().and_then(|(_, pods)| pods.try_recv()) {
+        while let Some(delta) = self.others.as_mut().and_then(|(_, pods, _)| pods.try_recv()) {
             self.apply(Change::Pod(delta));
+        }
+        if self.others.as_mut().is_some_and(|(.., nodes)| std::iter::from_fn(|| nodes.try_recv()).count() > 0) {
+            self.apply(Change::IngressNodes);
         }
         while let Ok(waiting) = self.arrivals.try_recv() {
             self.apply(Change::Arrival(waiting));
@@ -187,12 +192,16 @@ impl Agent {
                 }
                 self.set_pod(&key, delta.current().map(|pod| &**pod));
             }
+            Change::IngressNodes => {
+                let nodes = self.others.iter().flat_map(|(.., nodes)| nodes.informer().list());
+                self.writer.cluster.set_ingress_controllers(nodes.flat_map(|node| ingress_controller::addresses(&node)).collect());
+            }
             Change::Arrival(waiting) => {
                 let (key, arrival) = (waiting.arrival.key(), waiting.arrival.clone());
                 // Who had the address before is gone.
                 self.early.retain(|_, former| !former.ips.iter().any(|ip| arrival.ips.contains(ip)));
                 self.early.insert(key.clone(), arrival);
-                if let Some(pod) = self.others.as_ref().and_then(|(_, pods)| pods.informer().get_key(&key)) {
+                if let Some(pod) = self.others.as_ref().and_then(|(_, pods, _)| pods.informer().get_key(&key)) {
                     self.set_pod(&key, Some(&pod));
                 }
                 self.waiting.push(waiting);
@@ -239,6 +248,7 @@ enum Change {
     Wide(Wide),
     Namespace(Delta<Namespace>),
     Pod(Delta<Pod>),
+    IngressNodes,
     Arrival(Waiting),
 }
 

@@ -9,8 +9,8 @@ use client::ObjectKey;
 use host::ruleset::{Family, Ruleset};
 
 use crate::model::{Direction, Labels, Peers, Pod, Policy, Ports, Protocol, Rule, Selection};
-use crate::rules;
 use crate::wide::{Tier, WidePolicy};
+use crate::{ingress_controller, rules};
 
 /// Pods whose addresses stand in one set of the packet filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +122,7 @@ pub struct Cluster {
     pub(crate) local: BTreeMap<ObjectKey, Isolation>,
     /// By the text of the criterion: those that the rules of this node name.
     pub(crate) groups: BTreeMap<String, Group>,
+    pub(crate) ingress_controllers: BTreeSet<IpAddr>,
     last_number: u32,
     groups_are_stale: bool,
     tightened: bool,
@@ -155,6 +156,16 @@ impl Cluster {
         [Family::Ip, Family::Ip6].into_iter().map(|family| rules::table(self, family)).collect()
     }
 
+    pub(crate) fn set_ingress_controllers(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.tightened |= self.ingress_controllers != addresses;
+        self.ingress_controllers = addresses;
+    }
+
+    pub(crate) fn selects_ingress_controller(&self, direction: Direction, peers: &[Selection]) -> bool {
+        let labels = self.namespaces.get(ingress_controller::NAMESPACE);
+        direction == Direction::Ingress && peers.iter().any(|peer| ingress_controller::is_selected(peer, labels))
+    }
+
     pub fn set_namespace(&mut self, name: &str, labels: Option<Labels>) {
         if self.namespaces.get(name) == labels.as_ref() {
             return;
@@ -166,7 +177,7 @@ impl Cluster {
             None => self.namespaces.remove(name),
         };
         pods.iter().for_each(|key| self.join_groups(key));
-        self.tightened |= !pods.is_empty() && !self.groups.is_empty();
+        self.tightened |= (!pods.is_empty() || name == ingress_controller::NAMESPACE) && !self.groups.is_empty();
         if !self.wide.is_empty() {
             for key in pods.iter().filter(|key| self.local.contains_key(key)).collect::<Vec<_>>() {
                 self.isolate(key);

@@ -97,7 +97,9 @@ impl Cluster {
                 Peers::All => true,
                 Peers::These { pods, ipv4, ipv6 } => {
                     let blocks = if far.is_ipv4() { ipv4 } else { ipv6 };
-                    blocks.contains(far) || pods.iter().any(|pods| has(Criterion::Pods(pods.clone()), far, far.to_string()))
+                    blocks.contains(far)
+                        || (self.ingress_controllers.contains(&far) && self.selects_ingress_controller(direction, pods))
+                        || pods.iter().any(|pods| has(Criterion::Pods(pods.clone()), far, far.to_string()))
                 }
             }
     }

@@ -14,6 +14,7 @@ mod bridge;
 pub mod cluster;
 mod definitions;
 pub mod gate;
+mod ingress_controller;
 mod judge;
 pub mod model;
 pub mod ranges;

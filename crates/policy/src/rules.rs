@@ -16,6 +16,8 @@ use crate::cluster::{Cluster, Criterion, Elements, Profile, named_port};
 use crate::model::{Direction, Peers, Ports, Protocol, Rule};
 use crate::wide::Verdict;
 
+const CONTROLLERS: &str = "ingress-controllers";
+
 /// After the proxy's own filter chains, before everybody else's.
 fn hook(direction: Direction) -> &'static str {
     match direction {
@@ -47,6 +49,7 @@ fn far_end(direction: Direction) -> &'static str {
 pub fn table(cluster: &Cluster, family: Family) -> Table {
     let mut compiler = Compiler { cluster, family, chains: BTreeMap::new(), sets: BTreeMap::new(), profiles: HashMap::new() };
     compiler.isolated_pods();
+    compiler.ingress_controllers();
     for direction in Direction::BOTH {
         compiler.base(direction);
         let used: BTreeSet<u32> =
@@ -99,6 +102,18 @@ impl<'a> Compiler<'a> {
 
     fn set(&mut self, name: &str, kind: &'static str, declaration: String, elements: Elements) {
         self.sets.insert(name.to_owned(), Set { kind, declaration, elements, is_apart: false });
+    }
+
+    fn ingress_controllers(&mut self) {
+        let own = self.cluster.ingress_controllers.iter().filter(|ip| self.family.holds(ip));
+        let elements: BTreeMap<_, _> = own.map(|ip| (ip.to_string(), String::new())).collect();
+        if elements.is_empty() {
+            return;
+        }
+        self.set(CONTROLLERS, "set", format!("type {} ;", self.address()), Arc::new(elements));
+        // On a host without a default route, every connection to a cluster IP starts from the controller's address.
+        let rules = vec![format!("{} saddr @{CONTROLLERS} ct status dnat masquerade", self.family.as_str())];
+        self.chains.insert("host-to-services".into(), Chain { hook: Some("type nat hook postrouting priority 101"), rules });
     }
 
     /// Where the addresses of this node's pods lead.
@@ -216,6 +231,9 @@ impl<'a> Compiler<'a> {
         let (ip, end) = (self.family.as_str(), far_end(direction));
         let sets = pods.iter().map(|selection| self.group(&Criterion::Pods(selection.clone())));
         let mut matches: Vec<String> = sets.map(|set| format!("{ip} {end} @{set}")).collect();
+        if self.sets.contains_key(CONTROLLERS) && self.cluster.selects_ingress_controller(direction, pods) {
+            matches.push(format!("{ip} {end} @{CONTROLLERS}"));
+        }
         let ranges = if self.family == Family::Ip6 { ipv6 } else { ipv4 };
         if !ranges.is_empty() {
             matches.push(ranges.elements(self.family).map_or(String::new(), |elements| format!("{ip} {end} {{ {elements} }}")));

@@ -100,6 +100,7 @@ impl Runner {
             https_port: config.ingress_https_port,
             addresses: node.addresses()?,
             gateway_api: true,
+            spool_directory: node.layout.data.clone(),
             nginx_classes: config.ingress_nginx_class.clone(),
             cluster_domain: config.service_dns_domain.clone(),
             cluster_cidrs: config.pod_network_cidr.iter().chain(config.service_cidr.iter()).copied().collect(),

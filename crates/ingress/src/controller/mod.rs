@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 
 use self::table::Table;
 use self::warnings::Warnings;
+use crate::identity::Identity;
 use crate::listen::Ports;
 use crate::nginx::Policy;
 use crate::nodes::NodeFacts;
@@ -46,23 +47,27 @@ struct Controller {
     table: Table,
     warnings: Warnings,
     record: Record,
+    served: status::Served,
     gateways: Arc<OnceLock<gateway::Objects>>,
 }
 
 pub async fn run(client: Client, role: Role, options: Options, state: Arc<State>, ports: Option<Ports>, tasks: Tasks) {
     let changed = Arc::new(Notify::new());
     let admin = if let Role::ControlPlane { admin } = role { Some(admin) } else { None };
-    let table = Table::new(&client, &tasks, &changed);
+    let table = Table::new(&client, admin.as_ref().unwrap_or(&client), &tasks, &changed);
     let record = Record::load(admin.as_ref().unwrap_or(&client)).await;
     let gateways = if options.gateway_api { gateway::follow(admin.clone(), &client, &tasks, &changed) } else { Arc::default() };
     table.synced().await;
-    if let Some(admin) = &admin {
-        let known = table.classes.list();
-        if let Err(error) = classes::ensure_own(admin, &known).await.and(classes::adopt(admin, &known, &options.nginx_classes).await) {
-            tracing::warn!(%error, "cannot set up the IngressClasses");
-        }
+    let (known, ingresses) = (table.classes.list(), table.ingresses.list().into_iter());
+    let served =
+        ingresses.filter(|ingress| classes::profile(ingress, &known).is_some()).map(|ingress| ingress.metadata.uid.clone()).collect();
+    if let Some(admin) = &admin
+        && let Err(error) = classes::ensure_own(admin, &known).await.and(classes::adopt(admin, &known, &options.nginx_classes).await)
+    {
+        tracing::warn!(%error, "cannot set up the IngressClasses");
     }
-    let mut controller = Controller { warnings: Warnings::new(&client), client, admin, options, state, ports, table, record, gateways };
+    let mut controller =
+        Controller { warnings: Warnings::new(&client), client, admin, options, state, ports, table, record, served, gateways };
     loop {
         let retry = controller.reconcile().await;
         tokio::select! {
@@ -91,6 +96,7 @@ impl Controller {
         let certificates = self.table.certificates(&policies, &mut plan, self.state.https_port, &mut self.warnings);
         let mut view = self.table.view(&policies, plan, owners.clone(), &self.state, &mut self.warnings);
         view.nodes = nodes.iter().flat_map(|node| &node.addresses).copied().collect();
+        view.identity = self.identity(&nodes);
         let granted = writer.as_ref().and_then(|_| self.table.references.data(&Reference::system(REFERENCES)));
         if !self.table.references.finish_round() {
             return Some(SYNC_POLL);
@@ -107,9 +113,15 @@ impl Controller {
         let has_failed =
             written.inspect_err(|error| tracing::warn!(%error, "cannot update the ingress controller's objects; retrying")).is_err();
         self.warnings.publish();
-        status::publish(&self.client, &policies, &self.table.ingresses.list(), &addresses).await;
+        status::publish(&self.client, &policies, &self.table.ingresses.list(), &addresses, &mut self.served).await;
         gateway::publish(&self.client, statuses).await;
         (has_refused_ports || has_failed || !self.record.is_saved()).then_some(RETRY)
+    }
+
+    fn identity(&self, nodes: &[NodeFacts]) -> Arc<Identity> {
+        let own = nodes.iter().find(|node| self.options.addresses.iter().any(|address| node.addresses.contains(address)));
+        let (sources, current) = (own.map(|node| node.bridge.clone()).unwrap_or_default(), self.state.view.read().identity.clone());
+        if current.sources == sources { current } else { Arc::new(Identity::new(sources, self.state.cluster_cidrs.clone())) }
     }
 
     /// The same list on every control plane, or they would overwrite each other.

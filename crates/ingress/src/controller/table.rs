@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::core::v1::{Namespace, Node, Service, ServicePort};
 use api::discovery::v1::EndpointSlice;
-use api::networking::v1::{Ingress, IngressBackend, IngressClass};
+use api::networking::v1::{Ingress, IngressBackend, IngressClass, NetworkPolicy};
 use base::Tasks;
 use client::{Client, Informer, Informers};
 use hashbrown::HashMap;
@@ -15,13 +15,14 @@ use tokio::sync::Notify;
 use super::warnings::Warnings;
 use crate::certificates::{ByHost, ByPort};
 use crate::classes::{self, Profile};
+use crate::external_name::{self, ExternalName, Refusal};
 use crate::gateway::{Lookup, Plan, Trust};
 use crate::nginx::{self, Global, Policy};
 use crate::nodes::NodeFacts;
 use crate::ownership::Owners;
 use crate::pool::Backends;
 use crate::references::{Data, Kind, Objects, Reference, References, pem};
-use crate::routes::{Backend, Routes, age};
+use crate::routes::{Backend, Routes, age, backends_of};
 use crate::state::{State, View};
 use crate::targets::{Targets, port_of};
 use crate::{hosts, verified};
@@ -37,6 +38,8 @@ pub struct Table {
     slices: Informer<EndpointSlice>,
     namespaces: Informer<Namespace>,
     nodes: Informer<Node>,
+    network_policies: Informer<NetworkPolicy>,
+    global: Arc<Global>,
     /// The connection pools of BackendTLSPolicies.
     secured: HashMap<Trust, Option<Backends>>,
     /// By the UID of the Ingress.
@@ -49,7 +52,8 @@ fn noted<K: client::meta::Object<DynamicType = ()>>(informer: &Informer<K>, chan
 }
 
 impl Table {
-    pub fn new(client: &Client, tasks: &Tasks, changed: &Arc<Notify>) -> Self {
+    /// `policy_reader` lists NetworkPolicies: a control plane of an earlier release would remove that permission from the controller's role.
+    pub fn new(client: &Client, policy_reader: &Client, tasks: &Tasks, changed: &Arc<Notify>) -> Self {
         let informers = Informers::new(client.clone(), tasks.clone());
         let slices = informers.of::<EndpointSlice>();
         slices.index(BY_SERVICE, |slice| {
@@ -65,6 +69,10 @@ impl Table {
             slices,
             namespaces: informers.of(),
             nodes: informers.of(),
+            network_policies: Informers::new(policy_reader.clone(), tasks.clone())
+                .trimmed::<NetworkPolicy>(|policy| policy.spec = None)
+                .of(),
+            global: Arc::default(),
             secured: HashMap::new(),
             policies: HashMap::new(),
         };
@@ -72,6 +80,7 @@ impl Table {
         noted(&table.ingresses, changed);
         noted(&table.services, changed);
         noted(&table.slices, changed);
+        noted(&table.network_policies, changed);
         noted(&table.namespaces, changed);
         let changed = changed.clone();
         table.nodes.on_change(move |delta| {
@@ -84,7 +93,7 @@ impl Table {
 
     pub async fn synced(&self) {
         tokio::join!(self.classes.synced(), self.ingresses.synced(), self.services.synced(), self.slices.synced());
-        tokio::join!(self.nodes.synced(), self.namespaces.synced());
+        tokio::join!(self.nodes.synced(), self.namespaces.synced(), self.network_policies.synced());
     }
 
     pub fn nodes(&self) -> Vec<NodeFacts> {
@@ -105,6 +114,7 @@ impl Table {
             self.unserved(&ingress).into_iter().for_each(|(reason, text)| warnings.add(&policy.ingress, reason, text));
             self.policies.insert(ingress.metadata.uid.clone(), policy);
         }
+        self.global = global;
         let mut policies: Vec<Arc<Policy>> = self.policies.values().cloned().collect();
         policies.sort_by_cached_key(|policy| age(&policy.ingress.metadata));
         policies
@@ -120,7 +130,9 @@ impl Table {
                 format!("no other Ingress has this path of host {host:?}, so the canary gets no requests"),
             );
         }
-        let extra: Vec<Backend> = policies.iter().flat_map(|policy| policy.extra_backends(&state.cluster_domain)).collect();
+        let external_names = self.external_names(policies, state, warnings);
+        let aliased = external_names.values().filter_map(|name| if let ExternalName::Service(to) = name { Some(to.clone()) } else { None });
+        let extra: Vec<Backend> = policies.iter().flat_map(|policy| policy.extra_backends(&state.cluster_domain)).chain(aliased).collect();
         self.secured.retain(|trust, _| plan.trusts.values().flatten().any(|wanted| wanted == trust));
         let mut targets = HashMap::new();
         for backend in routes.backends().chain(&extra).chain(plan.whole.values().flat_map(|action| action.backends())) {
@@ -134,7 +146,46 @@ impl Table {
                 targets.insert(backend.clone(), found);
             }
         }
-        View { routes, whole: plan.whole, targets, ..View::default() }
+        let services = if external_names.is_empty() { Vec::new() } else { self.services.list() };
+        let services = services.iter().flat_map(|service| external_name::addresses_of(service)).collect();
+        let accepts_proxy_protocol = self.global.uses_proxy_protocol && classes::has_adopted(&self.classes.list());
+        View { routes, whole: plan.whole, targets, external_names, services, accepts_proxy_protocol, ..View::default() }
+    }
+
+    fn external_names(&self, policies: &[Arc<Policy>], state: &State, warnings: &mut Warnings) -> HashMap<Backend, ExternalName> {
+        let (previous, mut names) = (state.view.read().clone(), HashMap::new());
+        for (policy, backend) in policies.iter().flat_map(|policy| backends_of(policy).map(move |backend| (policy, backend))) {
+            let Some(service) = self.service(&backend.namespace, &backend.service) else { continue };
+            let Some(name) = external_name::name_of(&service) else { continue };
+            let name = ExternalName::new(name, &service, &backend.port, &state.cluster_domain).and_then(|name| self.admit(policy, name));
+            match (name, previous.external_names.get(&backend)) {
+                // Keeps its DNS cache.
+                (Ok(ExternalName::Host(new)), Some(kept @ ExternalName::Host(old))) if (&new.host, new.port) == (&old.host, old.port) => {
+                    names.insert(backend, kept.clone());
+                }
+                (Ok(name), _) => _ = names.insert(backend, name),
+                (Err(refusal), _) => {
+                    let text = format!("the Service {:?} is of type ExternalName, and {refusal}", backend.service);
+                    warnings.add(&policy.ingress, "UnsupportedBackend", text);
+                }
+            }
+        }
+        names
+    }
+
+    fn admit(&self, policy: &Policy, name: ExternalName) -> Result<ExternalName, Refusal> {
+        if !policy.global.as_ref().ok_or(Refusal::Class)?.allows_external_names {
+            return Err(Refusal::Disabled);
+        }
+        let (ExternalName::Service(to), from) = (&name, policy.namespace()) else { return Ok(name) };
+        let is_usable = |service: &Arc<Service>| external_name::name_of(service).is_none() && port_of(service, &to.port).is_some();
+        let service = self.service(&to.namespace, &to.service).filter(is_usable).ok_or_else(|| Refusal::Target(to.clone()))?;
+        // Without policies, the tenant could run a proxy of its own.
+        let is_open = [from, &to.namespace].iter().all(|namespace| self.network_policies.list_in(namespace).is_empty());
+        if from == to.namespace || is_open || external_name::is_shared(&service, from) {
+            return Ok(name);
+        }
+        Err(Refusal::NotShared { from: from.into(), to: to.clone() })
     }
 
     /// Connections stay open while nothing changes.
@@ -156,11 +207,7 @@ impl Table {
             let Some(service) = self.services.get(ingress.metadata.namespace.as_deref(), name) else {
                 return Some(("MissingBackend", format!("there is no Service {name:?}")));
             };
-            let spec = service.spec.as_ref()?;
-            if spec.type_.as_deref() == Some("ExternalName") {
-                let text = format!("the Service {name:?} is of type ExternalName, and only Services with pods are served");
-                return Some(("UnsupportedBackend", text));
-            }
+            let spec = service.spec.as_ref().filter(|_| external_name::name_of(&service).is_none())?;
             let is_it = |own: &ServicePort| match &port.name {
                 Some(wanted) => own.name.as_ref() == Some(wanted),
                 None => Some(own.port) == port.number,

@@ -28,27 +28,25 @@ fn is_ours(definition: &CustomResourceDefinition) -> bool {
     definition.metadata.annotations.as_ref().and_then(|all| all.get(APPROVAL.0)).is_some_and(|text| text == APPROVAL.1)
 }
 
-/// Up to 0.3.0, the Gateway CRD lacked `spec.tls`.
-fn prunes_tls(gateways: &CustomResourceDefinition) -> bool {
-    let mut schemas = gateways.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
-    schemas.any(|schema| schema.properties.as_ref().and_then(|fields| fields.get("spec")?.properties.as_ref()?.get("tls")).is_none())
-}
-
 /// Creates what is missing, unless somebody else's bundle is there already.
 pub async fn ensure(client: &Client) -> kube::Result<()> {
     let api = Api::<CustomResourceDefinition>::all(client.clone());
-    let name = format!("gateways.{GROUP}");
-    let gateways = api.get_opt(&name).await?;
-    if gateways.as_ref().is_some_and(|definition| !is_ours(definition)) {
+    if api.get_opt(&format!("gateways.{GROUP}")).await?.is_some_and(|definition| !is_ours(&definition)) {
         return Ok(());
     }
     for value in definitions() {
-        if let Some(old) = gateways.as_ref().filter(|old| value["metadata"]["name"] == name && prunes_tls(old)) {
-            let patch = json!({"metadata": {"resourceVersion": old.metadata.resource_version}, "spec": value["spec"]});
-            api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
-        }
         let definition = CustomResourceDefinition::decode_value(&value).map_err(kube::Error::SerdeError)?;
-        match api.create(&PostParams::default(), &definition).await {
+        let name = definition.metadata.name.as_deref().unwrap_or_default();
+        let written = match api.get_opt(name).await? {
+            None => api.create(&PostParams::default(), &definition).await,
+            // Those up to 0.3.0 lack `v1beta1`, which other controllers watch, and the Gateway's `spec.tls`.
+            Some(old) if is_ours(&old) && old.spec.versions.len() < definition.spec.versions.len() => {
+                let patch = json!({"metadata": {"resourceVersion": old.metadata.resource_version}, "spec": value["spec"]});
+                api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await
+            }
+            Some(_) => continue,
+        };
+        match written {
             Err(kube::Error::Api(status)) if status.code == 409 => {}
             outcome => drop(outcome?),
         }

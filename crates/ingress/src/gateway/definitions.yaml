@@ -162,7 +162,7 @@ kinds:
     plural: gatewayclasses
     short: [gc]
     scope: Cluster
-    versions: [v1]
+    versions: [v1, v1beta1]
     columns:
       Controller: .spec.controllerName
       Accepted: .status.conditions[?(@.type=="Accepted")].status
@@ -179,7 +179,7 @@ kinds:
     plural: gateways
     short: [gtw]
     scope: Namespaced
-    versions: [v1]
+    versions: [v1, v1beta1]
     columns:
       Class: .spec.gatewayClassName
       Address: .status.addresses[*].value
@@ -226,7 +226,7 @@ kinds:
     plural: httproutes
     short: []
     scope: Namespaced
-    versions: [v1]
+    versions: [v1, v1beta1]
     columns: {Hostnames: .spec.hostnames, Age: .metadata.creationTimestamp}
     spec:
       parentRefs: Parents

@@ -11,6 +11,7 @@ use super::external_auth::ExternalAuth;
 use super::guards::Scope;
 use super::reader::{Reader, cidr, cidrs, contains, list};
 use super::real_ip::UNKNOWN;
+use super::snippet::Effects;
 use crate::exchange::Exchange;
 use crate::response::{Reply, plain};
 
@@ -69,15 +70,17 @@ impl Access {
     }
 
     /// The response for a request that may not pass. ACME challenges are exempt from authentication, but not from source ranges.
-    pub async fn check(&self, request: &mut Exchange<'_>, is_acme: bool) -> Option<Reply> {
+    pub async fn check(&self, request: &mut Exchange<'_>, snippets: &Effects<'_>, is_acme: bool) -> Option<Reply> {
         let mut granted = HeaderMap::new();
-        let is_allowed = self.allows_address(request.client);
+        let (verdict, any_suffices) = (snippets.allows(request.client), self.any_suffices || snippets.satisfy_any());
+        let is_allowed = self.allows_address(request.client) && verdict != Some(false);
         let mut rejection = (!is_allowed).then(|| plain(StatusCode::FORBIDDEN, "requests from this address are not allowed"));
         // With `any` the first success decides, with `all` the first failure. Not being on a denylist is no success.
-        let mut is_decided = is_acme || if self.any_suffices { is_allowed && self.allowed.is_some() } else { !is_allowed };
+        let mut is_decided =
+            is_acme || if any_suffices { is_allowed && (self.allowed.is_some() || verdict.is_some()) } else { !is_allowed };
         if let Some(basic) = self.basic.as_ref().filter(|_| !is_decided) {
             rejection = basic.check(&request.head.headers).await;
-            is_decided = rejection.is_none() == self.any_suffices;
+            is_decided = rejection.is_none() == any_suffices;
         }
         if let Some(external) = self.external.as_ref().filter(|_| !is_decided) {
             // A challenge is more useful to the client than 403.

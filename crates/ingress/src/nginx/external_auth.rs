@@ -92,6 +92,7 @@ impl ExternalAuth {
             Ok(verdict) => verdict,
             Err(error) => return Some(plain(StatusCode::INTERNAL_SERVER_ERROR, &format!("external authentication failed: {error}"))),
         };
+        request.variables.iter_mut().for_each(|variables| variables.auth_response = Some(verdict.clone()));
         request.auth_cookies.extend(verdict.headers.get_all(SET_COOKIE).iter().cloned());
         let copy = |name: &HeaderName, to: &mut HeaderMap| {
             to.extend(verdict.headers.get_all(name).iter().map(|value| (name.clone(), value.clone())))
@@ -142,6 +143,8 @@ impl ExternalAuth {
         let target = self.target.expand(request);
         let builder = Request::builder().method(&self.method).uri(if target.starts_with('/') { target } else { format!("/{target}") });
         let mut subrequest = builder.body(RequestBody::empty()).map_err(|_| subrequest::Error::Url)?;
+        // These determine the case of header names.
+        (*subrequest.version_mut(), *subrequest.extensions_mut()) = (request.head.version, request.head.extensions.clone());
         let headers = subrequest.headers_mut();
         headers.clone_from(&request.head.headers);
         headers::remove_hop_by_hop(headers, false);

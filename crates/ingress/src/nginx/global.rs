@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use http::{HeaderValue, StatusCode};
 
-use super::guards;
 use super::reader::{PREFIX, boolean};
 use super::real_ip::{RealIp, Unusable};
+use super::{guards, snippet};
 use crate::references::{Data, Kind, Reference};
 
 /// In kube-system, because a tenant might own a namespace called ingress-nginx.
@@ -15,7 +15,7 @@ pub const CONFIG_MAP: &str = "ingress-nginx-controller";
 /// Keys that supply the default for the annotation of the same name.
 const DEFAULTS: &str = "ssl-redirect force-ssl-redirect whitelist-source-range denylist-source-range proxy-body-size \
     proxy-connect-timeout proxy-read-timeout proxy-send-timeout proxy-next-upstream proxy-next-upstream-tries proxy-next-upstream-timeout \
-    proxy-cookie-domain proxy-cookie-path proxy-redirect-from proxy-redirect-to limit-rate limit-rate-after";
+    proxy-cookie-domain proxy-cookie-path proxy-redirect-from proxy-redirect-to limit-rate limit-rate-after proxy-request-buffering";
 /// Annotations that have a `global-` counterpart.
 const AUTH: &str = "auth-url auth-method auth-signin auth-signin-redirect-param auth-response-headers auth-request-redirect \
     auth-cache-key auth-cache-duration auth-always-set-cookie";
@@ -26,6 +26,9 @@ pub struct Global {
     pub real_ip: Option<RealIp>,
     /// The setting that keeps source ranges from being enforced.
     pub unusable_real_ip: Option<&'static str>,
+    pub uses_proxy_protocol: bool,
+    pub allows_snippets: bool,
+    pub allows_external_names: bool,
     pub hsts: Option<HeaderValue>,
     pub rate_status: Option<StatusCode>,
     pub connections_status: Option<StatusCode>,
@@ -45,6 +48,10 @@ impl Global {
         global.connections_status = global.take("limit-conn-status-code", status);
         let secret = |text: &str| text.split_once('/').map(|(namespace, name)| Reference::new(Kind::Secret, namespace, name));
         global.default_certificate = global.take("default-ssl-certificate", secret);
+        let mut is = |key, default| global.values.remove(key).is_none_or(|text| boolean(&text) == Some(default));
+        (global.allows_snippets, global.allows_external_names) =
+            (is("allow-snippet-annotations", true), is("disable-svc-external-name", false));
+        global.uses_proxy_protocol = global.values.get("use-proxy-protocol").and_then(|text| boolean(text)).unwrap_or(false);
         match RealIp::parse(|key| global.values.remove(key)) {
             Ok(real_ip) => global.real_ip = real_ip,
             Err(Unusable(key)) => {
@@ -53,11 +60,11 @@ impl Global {
             }
         }
         for (key, value) in &global.values {
-            if has(DEFAULTS, key) || key.strip_prefix("global-").is_some_and(|name| has(AUTH, name)) {
+            if has(DEFAULTS, key) || snippet::is_supported(key, value) || key.strip_prefix("global-").is_some_and(|name| has(AUTH, name)) {
                 continue;
             }
             let is_guard = key.starts_with("block-") || guards::scope(&format!("{PREFIX}{key}"), value).is_some();
-            if is_guard && key != "allow-snippet-annotations" {
+            if is_guard {
                 global.unenforced = Some(key.clone());
                 global.warnings.push(format!("{key} cannot be enforced here, so all requests get 403"));
             } else {
@@ -83,6 +90,10 @@ impl Global {
 
     pub(super) fn default_for(&self, annotation: &str) -> Option<&str> {
         self.values.get(annotation).filter(|_| has(DEFAULTS, annotation)).map(String::as_str)
+    }
+
+    pub(super) fn snippet(&self, key: &str) -> Option<&str> {
+        self.values.get(key).filter(|_| self.unenforced.is_none()).map(String::as_str)
     }
 
     pub(super) fn auth(&self, annotation: &str) -> Option<&str> {

@@ -17,6 +17,7 @@ mod reader;
 mod real_ip;
 mod redirects;
 mod response;
+mod snippet;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,8 @@ use self::proxy::Proxy;
 use self::reader::Reader;
 use self::redirects::Redirects;
 use self::response::ResponseRules;
+pub use self::snippet::Variables;
+use self::snippet::{Snippet, Snippets};
 use crate::references::{Data, Objects, Reference};
 use crate::routes::Backend;
 
@@ -52,6 +55,7 @@ pub struct Policy {
     pub client_auth: Option<Arc<ClientAuth>>,
     pub redirects: Redirects,
     pub proxy: Proxy,
+    pub snippets: Snippets,
     pub canary: Option<Canary>,
     pub patterns: Patterns,
     /// What gets 403 because an access restriction cannot be enforced.
@@ -69,13 +73,15 @@ impl Policy {
     /// Without `objects`, only the warnings are meaningful, and missing Secrets are not among them.
     pub fn new(ingress: Arc<Ingress>, global: Option<Arc<Global>>, objects: Option<&dyn Objects>) -> Self {
         let reader = &mut Reader::new(&ingress.metadata, global.as_deref(), objects);
+        let snippets = Snippets::parse(reader);
         let mut policy = Self {
             ingress: ingress.clone(),
             global: global.clone(),
             access: Access::parse(reader),
             client_auth: ClientAuth::parse(reader).map(Arc::new),
             redirects: Redirects::parse(reader),
-            proxy: Proxy::parse(reader),
+            proxy: Proxy::parse(reader, &snippets),
+            snippets,
             canary: Canary::parse(reader),
             balancing: Balancing::parse(reader),
             cors: Cors::parse(reader),
@@ -97,6 +103,12 @@ impl Policy {
     fn check_combinations(&self, reader: &mut Reader<'_>) {
         if self.proxy.is_passthrough && (self.access.authenticates() || self.client_auth.is_some()) {
             reader.close("ssl-passthrough", Scope::Paths, "authentication is impossible without terminating TLS");
+        }
+        if self.proxy.is_passthrough && self.snippets.iter().any(Snippet::restricts) {
+            reader.close("ssl-passthrough", Scope::Paths, "snippets cannot run without terminating TLS");
+        }
+        if self.canary.is_some() && ["configuration-snippet", "server-snippet"].iter().any(|name| reader.has(name)) {
+            reader.warn("canary", "the main Ingress's snippets apply instead of its own");
         }
         let has_root = |rule: &IngressRule| {
             rule.host.as_ref().is_some_and(|host| !host.starts_with('*')) && paths_of(rule).any(|path| path_text(path) == "/")
@@ -130,7 +142,7 @@ impl Policy {
     }
 
     pub fn is_guarded(&self) -> bool {
-        self.closed.is_some() || self.client_auth.is_some() || self.access.is_restricted()
+        self.closed.is_some() || self.client_auth.is_some() || self.access.is_restricted() || self.snippets.iter().any(Snippet::restricts)
     }
 
     /// Services that annotations name.

@@ -5,14 +5,21 @@ use std::sync::Arc;
 
 use http::header::{SET_COOKIE, STRICT_TRANSPORT_SECURITY};
 use http::{Method, StatusCode};
+use http_body::Body;
 
 use super::balancing::Balancing;
 use super::redirects::{Rewritten, ToHttps};
 use super::response::error_headers;
+use super::snippet::{self, Effects, Snippet, Stage};
 use super::{ClientAuth, Policy};
 use crate::action::{Redirect, Share};
 use crate::exchange::{Exchange, missing_backend};
+use crate::external_name::{self, ExternalName};
+use crate::proxy_protocol::Proxied;
 use crate::response::{Reply, empty, plain, redirect};
+use crate::routes::Backend;
+use crate::state::View;
+use crate::upstream::Failure;
 use crate::{headers, hosts};
 
 const ACME_PREFIX: &str = "/.well-known/acme-challenge";
@@ -23,20 +30,32 @@ pub struct Location {
     /// Its backend is the action's second share.
     pub canary: Option<Arc<Policy>>,
     pub client_auth: Vec<Arc<ClientAuth>>,
+    pub server_snippets: Vec<Arc<Snippet>>,
     pub is_closed: bool,
 }
 
 impl Location {
     pub fn new(policy: &Arc<Policy>) -> Self {
         let client_auth = policy.client_auth.iter().cloned().collect();
-        Self { policy: policy.clone(), canary: None, client_auth, is_closed: policy.closed.is_some() }
+        let server_snippets = policy.snippets.server.iter().cloned().collect();
+        Self { policy: policy.clone(), canary: None, client_auth, server_snippets, is_closed: policy.closed.is_some() }
     }
 
-    pub fn allows_passthrough(&self, peer: IpAddr) -> bool {
-        // No header names the client of a TLS stream that a load balancer relays.
+    pub fn snippets(&self) -> impl Iterator<Item = &Snippet> {
+        self.policy.snippets.iter().chain(self.server_snippets.iter().map(|snippet| &**snippet))
+    }
+
+    pub fn allows_passthrough(&self, peer: IpAddr, proxied: Option<Proxied>) -> bool {
         let real_ip = self.policy.global.as_ref().and_then(|global| global.real_ip.as_ref());
-        let client = if real_ip.is_some_and(|real_ip| real_ip.is_balancer(peer)) { super::real_ip::UNKNOWN } else { peer };
-        !self.is_closed && self.client_auth.is_empty() && self.policy.access.allows_address(client)
+        let client = real_ip.map_or(peer, |real_ip| real_ip.stream_client(peer, proxied));
+        !self.is_closed
+            && self.client_auth.is_empty()
+            && !self.snippets().any(Snippet::restricts)
+            && self.policy.access.allows_address(client)
+    }
+
+    fn external_name<'v>(&self, view: &'v View, share: &Share) -> Option<(&'v Backend, &'v ExternalName)> {
+        self.policy.global.as_ref().and_then(|_| view.external_names.get_key_value(share.backend.as_ref().ok()?))
     }
 
     /// An affinity cookie takes precedence over the canary's header and cookie, and those over its weight.
@@ -48,18 +67,20 @@ impl Location {
         let inherits = canary.is_sticky && matches!(own, Balancing::Cookie(_));
         let choices = [(main, own), (other, if inherits { own } else { balancing })];
         let bound = choices.into_iter().find(|(share, rule)| share.backend.as_ref().is_ok_and(|to| rule.is_bound_to(to, headers)));
-        let is_ready = request.targets(other).is_ok_and(|(_, targets)| !targets.addresses.is_empty());
+        let is_ready = self.external_name(request.view, other).is_some()
+            || request.targets(other).is_ok_and(|(_, targets)| !targets.addresses.is_empty());
         let is_selected = || canary.selects(headers).unwrap_or_else(|| action.share().is_some_and(|share| std::ptr::eq(share, other)));
         Some(if is_ready { bound.unwrap_or_else(|| choices[usize::from(is_selected())]) } else { choices[0] })
     }
 }
 
 pub async fn serve<'a>(location: &'a Location, request: &mut Exchange<'a>) -> Reply {
+    let (location, mut snippets) = snippet::run(location, request);
     let policy = &*location.policy;
     if !policy.logs_access {
         request.delivery.record.log = None;
     }
-    let mut response = respond(location, request).await;
+    let mut response = respond(location, request, &mut snippets).await;
     if policy.response.intercepts(response.status()) && !location.is_closed {
         response = Box::pin(policy.response.error_page(request, response.status())).await.unwrap_or(response);
     }
@@ -75,17 +96,17 @@ pub async fn serve<'a>(location: &'a Location, request: &mut Exchange<'a>) -> Re
     for (name, value) in &policy.response.headers {
         headers.insert(name, value.clone());
     }
-    response
+    snippets.edit_response(Stage::Output, request, &mut response).map_or_else(Failure::response, |()| response)
 }
 
-async fn respond<'a>(location: &'a Location, request: &mut Exchange<'a>) -> Reply {
+async fn respond<'a>(location: &'a Location, request: &mut Exchange<'a>, snippets: &mut Effects<'a>) -> Reply {
     let policy = &*location.policy;
     // The rule's path decides, not the request's: otherwise this prefix would be a way past any Ingress's authentication.
     let is_acme = request.route.source.path.starts_with(ACME_PREFIX);
-    if let Some(response) = respond_locally(location, request, is_acme) {
+    if let Some(response) = respond_locally(location, request, snippets, is_acme) {
         return response;
     }
-    let target = match policy.redirects.rewrite(request) {
+    let target = match snippets.target.take().map(Rewritten::Target).or_else(|| policy.redirects.rewrite(request)) {
         Some(Rewritten::Redirect(url)) => return redirect(StatusCode::FOUND, &url),
         Some(Rewritten::Target(target)) => Some(target),
         None => None,
@@ -97,20 +118,26 @@ async fn respond<'a>(location: &'a Location, request: &mut Exchange<'a>) -> Repl
         Ok(permit) => request.delivery.permit = permit,
         Err(status) => return plain(status, "too many requests from this address"),
     }
-    if policy.access.is_restricted()
-        && let Some(rejection) = Box::pin(policy.access.check(request, is_acme)).await
-    {
-        return rejection;
+    if let Err(failure) = snippets.edit_request(Stage::Input, request) {
+        return failure.response();
     }
-    proxy(location, request, target).await
+    if policy.access.is_restricted() || snippets.allows(request.client).is_some() {
+        let rejection = Box::pin(policy.access.check(request, snippets, is_acme)).await;
+        snippets.set_auth_variables(request);
+        if let Some(rejection) = rejection {
+            return rejection;
+        }
+    }
+    proxy(location, request, snippets, target).await.unwrap_or_else(Failure::response)
 }
 
-fn respond_locally(location: &Location, request: &mut Exchange<'_>, is_acme: bool) -> Option<Reply> {
+fn respond_locally(location: &Location, request: &mut Exchange<'_>, snippets: &mut Effects<'_>, is_acme: bool) -> Option<Reply> {
     let policy = &*location.policy;
     if location.is_closed {
         return Some(plain(StatusCode::FORBIDDEN, "an access restriction cannot be enforced; see the events of the Ingress"));
     }
     match request.route.captures(request.head.uri.path()) {
+        _ if snippets.response.is_some() => {}
         Some(captures) => request.captures = captures,
         None => return Some(plain(StatusCode::URI_TOO_LONG, "the path is too costly to match")),
     }
@@ -118,6 +145,9 @@ fn respond_locally(location: &Location, request: &mut Exchange<'_>, is_acme: boo
         && policy.cors.as_ref().is_some_and(|cors| cors.allowed_origin(&request.head.headers).is_some())
     {
         return Some(empty(StatusCode::NO_CONTENT));
+    }
+    if let Some(response) = snippets.response.take() {
+        return location.client_auth.iter().find_map(|auth| auth.check(request)).or(Some(*response));
     }
     if let Some((code, url)) = &policy.redirects.fixed {
         return Some(redirect(*code, &url.expand(request)));
@@ -142,22 +172,45 @@ fn requires_https(policy: &Policy, request: &Exchange<'_>) -> bool {
     }
 }
 
-async fn proxy<'a>(location: &'a Location, request: &mut Exchange<'a>, target: Option<String>) -> Reply {
+/// Returns the current view if it buffered: pods may have been replaced during the upload.
+async fn buffer(policy: &Policy, request: &mut Exchange<'_>) -> Result<Option<Arc<View>>, Failure> {
+    // A gRPC stream may never end, and `appProtocol` selects gRPC without an annotation.
+    if !policy.proxy.buffers_requests || request.body.is_end_stream() || request.header("content-type").starts_with("application/grpc") {
+        return Ok(None);
+    }
+    Box::pin(request.buffer_body()).await?;
+    Ok(Some(request.state.view.read().clone()))
+}
+
+async fn proxy<'a>(
+    location: &'a Location,
+    request: &mut Exchange<'a>,
+    snippets: &Effects<'a>,
+    target: Option<String>,
+) -> Result<Reply, Failure> {
     let policy = &*location.policy;
-    let Some((share, balancing)) = location.choose(request) else { return missing_backend(StatusCode::SERVICE_UNAVAILABLE) };
+    let Some((share, balancing)) = location.choose(request) else { return Ok(missing_backend(StatusCode::SERVICE_UNAVAILABLE)) };
     request.record_backend(share);
-    let (mut chosen, mut pool) = (request.targets(share), policy.proxy.pool.as_ref());
-    if let Some(default) = policy.response.default_backend.as_ref().and_then(|backend| request.view.targets.get_key_value(backend))
-        && !chosen.is_ok_and(|(_, targets)| !targets.addresses.is_empty())
+    let current = buffer(policy, request).await?;
+    let view = current.as_deref().unwrap_or(request.view);
+    let (external, mut hop, mut pool) = (location.external_name(view, share), None, policy.proxy.pool.as_ref());
+    let resolved;
+    let mut chosen = match external {
+        Some((backend, name)) => {
+            hop = Some(external_name::next_hop(&request.head.headers)?);
+            resolved = Box::pin(name.targets(request.state, view)).await?;
+            Some((backend, &resolved))
+        }
+        None => share.backend.as_ref().ok().and_then(|backend| view.targets.get_key_value(backend)),
+    };
+    if let Some(default) = policy.response.default_backend.as_ref().and_then(|backend| view.targets.get_key_value(backend))
+        && chosen.is_none_or(|(_, targets)| targets.addresses.is_empty())
     {
         let description = error_headers(request, StatusCode::SERVICE_UNAVAILABLE);
         request.head.headers.extend(description);
-        (chosen, pool) = (Ok(default), None);
+        (chosen, pool) = (Some(default), None);
     }
-    let (backend, targets) = match chosen {
-        Ok(chosen) => chosen,
-        Err(status) => return missing_backend(status),
-    };
+    let Some((backend, targets)) = chosen else { return Ok(missing_backend(StatusCode::SERVICE_UNAVAILABLE)) };
     for (name, template) in &policy.proxy.headers {
         let value = template.expand(request);
         headers::set(&mut request.head.headers, name, &value);
@@ -165,10 +218,10 @@ async fn proxy<'a>(location: &'a Location, request: &mut Exchange<'a>, target: O
     (request.delivery.idle_timeout, request.delivery.bandwidth) = (policy.proxy.idle_timeout, policy.limits.bandwidth);
     let (preferred, fails_over) = balancing.preferred(backend, targets, request).map_or((None, true), |(pod, others)| (Some(pod), others));
     let pods = preferred.into_iter().chain(targets.in_turn().filter(move |pod| fails_over && Some(*pod) != preferred));
-    let (mut response, pod) = match request.proxy(target, targets, pool, pods).await {
-        Ok(served) => served,
-        Err(failure) => return failure.response(),
-    };
+    snippets.edit_request(Stage::ToBackend, request)?;
+    hop.into_iter().for_each(|(name, value)| headers::set(&mut request.head.headers, name, &value));
+    let (mut response, pod) = request.proxy(target, targets, pool, pods).await?;
+    snippets.edit_response(Stage::FromBackend, request, &mut response)?;
     policy.response.rewrite(request, response.headers_mut());
     if let Balancing::Cookie(affinity) = balancing
         && preferred != Some(pod)
@@ -176,5 +229,5 @@ async fn proxy<'a>(location: &'a Location, request: &mut Exchange<'a>, target: O
     {
         response.headers_mut().append(SET_COOKIE, cookie);
     }
-    response
+    Ok(response)
 }

@@ -8,6 +8,7 @@ use http::header::HOST;
 
 use super::guards::Scope;
 use super::reader::{Reader, scaled};
+use super::snippet::Snippets;
 use super::template::Template;
 use crate::pool::Backends;
 use crate::references::{Data, Kind, pem};
@@ -18,6 +19,7 @@ const NGINX_BODY_SIZE: u64 = 1 << 20;
 pub struct Proxy {
     pub transport: Transport,
     pub is_passthrough: bool,
+    pub buffers_requests: bool,
     pub max_body: Option<u64>,
     /// How long a response body or a WebSocket may be silent.
     pub idle_timeout: Option<Duration>,
@@ -27,7 +29,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn parse(reader: &mut Reader<'_>) -> Self {
+    pub fn parse(reader: &mut Reader<'_>, snippets: &Snippets) -> Self {
         use Protocol::{Http, Http2, Https};
         let (is_nginx, is_passthrough) = (reader.global.is_some(), reader.is_set("ssl-passthrough"));
         let protocols = [("HTTP", Http), ("AUTO_HTTP", Http), ("HTTPS", Https), ("GRPC", Http2), ("GRPCS", Https)];
@@ -39,18 +41,21 @@ impl Proxy {
         let connect_timeout = seconds("proxy-connect-timeout").unwrap_or(CONNECT_TIMEOUT);
         let size = |text| scaled(text, &[("", 1), ("k", 1 << 10), ("m", 1 << 20), ("g", 1 << 30)]);
         let max_body = reader.with("proxy-body-size", "a size such as 8m", size).or(is_nginx.then_some(NGINX_BODY_SIZE));
+        let is_grpc = reader.text("backend-protocol").is_some_and(|name| name.to_ascii_uppercase().starts_with("GRPC"));
+        let buffers_requests = reader.choice("proxy-request-buffering", &[("on", true), ("off", false)]).unwrap_or(is_nginx) && !is_grpc;
         // These values describe what the proxy always does.
-        for (name, value) in [("proxy-buffering", "off"), ("proxy-request-buffering", "off"), ("proxy-http-version", "1.1")] {
+        for (name, value) in [("proxy-buffering", "off"), ("proxy-http-version", "1.1")] {
             reader.choice(name, &[(value, ())]);
         }
         let headers = [(HOST, "upstream-vhost"), (HeaderName::from_static("x-forwarded-prefix"), "x-forwarded-prefix")];
         Self {
             transport: Transport { protocol, connect_timeout, deadline: Deadline::Idle { send, read }, retry: retry(reader) },
             is_passthrough,
+            buffers_requests,
             max_body: max_body.filter(|bytes| *bytes > 0),
             idle_timeout,
             headers: headers.into_iter().filter_map(|(header, name)| Some((header, reader.parsed(name)?))).collect(),
-            pool: if protocol == Some(Https) { tls_pool(reader) } else { None },
+            pool: if protocol == Some(Https) { tls_pool(reader, snippets) } else { None },
         }
     }
 }
@@ -79,10 +84,11 @@ fn conditions(text: &str) -> Option<Retry> {
     Some(retry)
 }
 
-fn tls_pool(reader: &mut Reader<'_>) -> Option<Backends> {
+fn tls_pool(reader: &mut Reader<'_>, snippets: &Snippets) -> Option<Backends> {
+    let (name, sends_name) = snippets.backend_tls();
     let verifies = reader.text("proxy-ssl-verify").is_some_and(|text| !["off", "false"].contains(&text));
-    let (name, has_secret) = (reader.text("proxy-ssl-name"), reader.text("proxy-ssl-secret").is_some());
-    let sends_name = reader.choice("proxy-ssl-server-name", &[("on", true), ("off", false)]).unwrap_or(false);
+    let (name, has_secret) = (reader.text("proxy-ssl-name").or(name), reader.text("proxy-ssl-secret").is_some());
+    let sends_name = reader.choice("proxy-ssl-server-name", &[("on", true), ("off", false)]).unwrap_or(sends_name);
     if verifies && (name.is_none() || !has_secret) {
         reader.close("proxy-ssl-verify", Scope::Paths, "it needs proxy-ssl-secret and proxy-ssl-name");
         return None;

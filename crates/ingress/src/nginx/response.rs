@@ -108,7 +108,7 @@ impl ResponseRules {
         let (mut head, body) = Request::new(RequestBody::empty()).into_parts();
         head.headers = error_headers(request, status);
         let transport = Transport::default();
-        let upstream = UpstreamRequest { head: &head, body, transport: &transport, upgrades: false };
+        let upstream = UpstreamRequest { head: &head, body, transport: &transport, upgrades: false, identity: request.identity() };
         let (mut page, _) = upstream.send(targets.ways(&request.state.backends)?, targets.in_turn(), targets.protocol).await.ok()?;
         headers::remove_hop_by_hop(page.headers_mut(), false);
         Some(page.map(Either::Right))

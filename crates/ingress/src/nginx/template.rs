@@ -29,6 +29,11 @@ enum Part {
     Text(String),
     Capture(usize),
     Header(String),
+    /// As the client sent it.
+    ClientHeader(String),
+    /// Defined by a snippet.
+    Custom(String),
+    Path,
     Cookie(String),
     Argument(String),
     Variable(for<'e> fn(&'e Exchange<'_>) -> Cow<'e, str>),
@@ -38,6 +43,28 @@ impl FromStr for Template {
     type Err = InvalidTemplate;
 
     fn from_str(text: &str) -> Result<Self, InvalidTemplate> {
+        Self::parse(text, variable)
+    }
+}
+
+impl Template {
+    pub fn in_snippet(text: &str, declared: &[String]) -> Result<Self, InvalidTemplate> {
+        Self::parse(text, |name| match variable(name) {
+            Some(Part::Header(header)) => Some(Part::ClientHeader(header)),
+            known => known.or_else(|| declared.iter().find(|own| *own == name).cloned().map(Part::Custom)),
+        })
+    }
+
+    /// Whether it is just `$uri`.
+    pub fn is_path(&self) -> bool {
+        matches!(&self.0[..], [Part::Text(before), Part::Path, Part::Text(after)] if before.is_empty() && after.is_empty())
+    }
+
+    pub fn expand(&self, request: &Exchange<'_>) -> String {
+        self.0.iter().map(|part| part.value(request)).collect()
+    }
+
+    fn parse(text: &str, variable: impl Fn(&str) -> Option<Part>) -> Result<Self, InvalidTemplate> {
         let mut pieces = text.split('$');
         let mut parts = vec![Part::Text(pieces.next().unwrap_or_default().into())];
         for piece in pieces {
@@ -60,7 +87,16 @@ fn variable(name: &str) -> Option<Part> {
         "server_port" | "pass_port" => Part::Variable(|request| request.downstream.port.to_string().into()),
         "request_uri" => Part::Variable(|request| request.target().into()),
         "escaped_request_uri" => Part::Variable(|request| utf8_percent_encode(request.target(), COMPONENT).into()),
-        "uri" => Part::Variable(|request| paths::plain(request.head.uri.path()).0),
+        "uri" | "document_uri" => Part::Path,
+        "https" => Part::Variable(|request| if request.is_tls { "on" } else { "" }.into()),
+        "content_type" => Part::Header("content-type".into()),
+        "proxy_add_x_forwarded_for" => Part::Variable(|request| match client_header(request, "x-forwarded-for") {
+            hops if hops.is_empty() => request.client.to_string().into(),
+            hops => format!("{hops}, {}", request.client).into(),
+        }),
+        "service_port" => {
+            Part::Variable(|request| request.route.action.backends().next().map_or("".into(), |to| to.port.to_string().into()))
+        }
         "args" | "query_string" => Part::Variable(|request| request.head.uri.query().unwrap_or_default().into()),
         "is_args" => Part::Variable(|request| request.head.uri.query().map_or("", |_| "?").into()),
         "request_method" => Part::Variable(|request| request.head.method.as_str().into()),
@@ -79,10 +115,8 @@ fn variable(name: &str) -> Option<Part> {
     })
 }
 
-impl Template {
-    pub fn expand(&self, request: &Exchange<'_>) -> String {
-        self.0.iter().map(|part| part.value(request)).collect()
-    }
+fn client_header(request: &Exchange<'_>, name: &str) -> String {
+    request.variables.as_ref().map(|variables| headers::joined(&variables.headers, name)).unwrap_or_default()
 }
 
 impl Part {
@@ -91,6 +125,11 @@ impl Part {
             Self::Text(text) => text.into(),
             Self::Capture(group) => request.captures.get(*group).map_or("", String::as_str).into(),
             Self::Header(name) => request.header(name),
+            Self::ClientHeader(name) => client_header(request, name).into(),
+            Self::Custom(name) => {
+                request.variables.as_ref().and_then(|variables| variables.values.get(name)).map_or("", String::as_str).into()
+            }
+            Self::Path => paths::plain(request.head.uri.path()).0,
             Self::Cookie(name) => headers::cookie(&request.head.headers, name).unwrap_or_default().into(),
             Self::Argument(name) => {
                 let mut pairs = request.head.uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));

@@ -80,7 +80,7 @@ fn source_ranges_judge_the_client_and_never_its_load_balancer() {
         let policy = Arc::new(behind_balancer(settings));
         let allows = |peer: [u8; 4], value: &str| {
             let headers = [(http::HeaderName::from_static(header), http::HeaderValue::from_bytes(value.as_bytes()).unwrap())];
-            let found = policy.global.as_ref().unwrap().real_ip.as_ref().unwrap().client(peer.into(), &headers.into_iter().collect());
+            let found = policy.global.as_ref().unwrap().real_ip.as_ref().unwrap().client(peer.into(), None, &headers.into_iter().collect());
             policy.access.allows_address(found.map_or(peer.into(), |(client, _)| client))
         };
         for value in ["10.0.0.2", "10.0.0.2:80", "[fd00::1]:80", "::ffff:10.0.0.2", "\u{e9}, 10.0.0.2, 10.0.0.1"] {
@@ -89,9 +89,51 @@ fn source_ranges_judge_the_client_and_never_its_load_balancer() {
         for value in ["192.0.2.9", "192.0.2.9:80", "[2001:db8::1]:80", "10.0.0.2 192.0.2.9", "\u{e9}, 192.0.2.9", "10.0.0.2, unknown", ""] {
             assert!(!allows([10, 0, 0, 1], value), "{settings}: {value}");
         }
-        assert_eq!([1, 2].map(|host| Location::new(&policy).allows_passthrough([10, 0, 0, host].into())), [false, true]);
+        assert_eq!([1, 2].map(|host| Location::new(&policy).allows_passthrough([10, 0, 0, host].into(), None)), [false, true]);
     }
-    for settings in ["use-proxy-protocol=true", "enable-real-ip=yes", "enable-real-ip=true proxy-real-ip-cidr=10.0.0.0/33"] {
+    for settings in ["use-proxy-protocol=yes", "enable-real-ip=yes", "enable-real-ip=true proxy-real-ip-cidr=10.0.0.0/33"] {
         assert!(behind_balancer(settings).closed.is_some(), "{settings}");
+    }
+}
+
+#[test]
+fn only_a_load_balancer_may_name_the_client_in_a_proxy_header() {
+    let location = Location::new(&Arc::new(behind_balancer("use-proxy-protocol=true")));
+    let allows = |peer: [u8; 4], client: Option<[u8; 4]>| {
+        location.allows_passthrough(peer.into(), client.map(|client| crate::proxy_protocol::Proxied { client: client.into(), port: None }))
+    };
+    let (balancer, inside, outside) = ([10, 0, 0, 1], [10, 0, 0, 2], [192, 0, 2, 1]);
+    assert!(allows(balancer, Some(inside)) && allows(inside, None));
+    assert!(!allows(balancer, Some(outside)) && !allows(balancer, None) && !allows(outside, Some(inside)));
+}
+
+#[test]
+fn unsupported_snippets_fail_closed() {
+    for snippet in [
+        "location /a { proxy_pass http://other; }",
+        "root /srv;",
+        "limit_except GET { deny all; }",
+        "access_by_lua_block { ngx.exit(403) }",
+        "if ($unknown) { return 403; }",
+        "if (-f $uri) { return 403; }",
+        "if ($uri) { deny all; }",
+        "deny 10.0.0.0/33;",
+        "deny all",
+        "} server {",
+        "set $proxy_upstream_name other;",
+        "set $args '';",
+        "return 101;",
+        "more_set_input_headers 'Content-Length: 0';",
+        "more_clear_headers -s 404 X-A;",
+        &"a {".repeat(1000),
+        &"deny all;".repeat(300),
+    ] {
+        let closed = ["configuration-snippet", "server-snippet"].map(|name| policy(&[(name, snippet)]).closed);
+        assert_eq!(closed, [Some(Scope::Paths), Some(Scope::Host)], "{snippet}");
+    }
+    let tuning = policy(&[("configuration-snippet", "gzip on; add_header X-A $unknown; deny 10.0.0.1;")]);
+    assert_eq!((tuning.closed, tuning.warnings.len()), (None, 2));
+    for setting in ["allow-snippet-annotations=false", "enable-real-ip=yes"] {
+        assert!(Policy::new(tuning.ingress.clone(), behind_balancer(setting).global, None).closed.is_some(), "{setting}");
     }
 }

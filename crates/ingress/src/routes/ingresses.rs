@@ -65,6 +65,13 @@ impl Routes {
                 self.alone.push((policy.ingress.clone(), host.to_owned()));
             }
         }
+        // A server snippet also handles the paths that no rule matches.
+        for (policy, _) in
+            primaries(rules).filter(|(policy, _)| !host.is_empty() && policy.snippets.server.iter().any(|own| own.restricts()))
+        {
+            let action = Action { location: Some(location(policy, &self.peers(host, policy, rules))), ..Action::default() };
+            self.defaults.entry(host.into()).or_default().push(route(policy, host, "", PathMatch::Prefix("/".into()), action));
+        }
     }
 
     /// Only the namespace's own paths are served under the alias, but with all the guards of the original host.
@@ -115,6 +122,11 @@ fn location(policy: &Arc<Policy>, peers: &Rules<'_>) -> Location {
     // nginx uses only the oldest Ingress's settings. An Ingress's own apply too, so that they are never weakened.
     let oldest = primaries(peers).find(|(peer, _)| peer.client_auth.is_some()).filter(|(peer, _)| !Arc::ptr_eq(peer, policy));
     location.client_auth.splice(..0, oldest.and_then(|(peer, _)| peer.client_auth.clone()));
+    for snippet in primaries(peers).filter_map(|(peer, _)| peer.snippets.server.as_ref()) {
+        if location.server_snippets.iter().all(|known| known.text != snippet.text) {
+            location.server_snippets.push(snippet.clone());
+        }
+    }
     location
 }
 
@@ -172,6 +184,11 @@ fn literal_prefix(text: &str) -> &str {
 
 fn share(policy: &Policy, backend: &IngressBackend, weight: u32) -> Share {
     Share { backend: backend_of(policy.namespace(), backend).ok_or(StatusCode::SERVICE_UNAVAILABLE), weight, filters: Filters::default() }
+}
+
+pub fn backends_of(policy: &Policy) -> impl Iterator<Item = Backend> {
+    let default = policy.ingress.spec.iter().flat_map(|spec| &spec.default_backend);
+    default.chain(policy.rules().flat_map(paths_of).map(|path| &path.backend)).filter_map(|backend| backend_of(policy.namespace(), backend))
 }
 
 fn backend_of(namespace: &str, backend: &IngressBackend) -> Option<Backend> {

@@ -11,7 +11,7 @@ const HOST: &str = "shop.example.com";
 const OTHER: &str = "another";
 
 impl World {
-    async fn apply(&self, namespace: &str, name: &str, annotations: Value, spec: Value) {
+    pub async fn apply(&self, namespace: &str, name: &str, annotations: Value, spec: Value) {
         let params = PatchParams::apply("test");
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         Api::<api::core::v1::Namespace>::all(self.client.clone()).patch(namespace, &params, &Patch::Apply(object)).await.unwrap();
@@ -128,7 +128,7 @@ async fn guards_fail_closed_and_untrusted_headers_are_dropped() {
     let world = world().await;
     world.service("shop", &[backend().await]).await;
     for (name, path, annotations) in [
-        ("snippet", "/cart/a", json!({nginx("configuration-snippet"): "deny all;"})),
+        ("snippet", "/cart/a", json!({nginx("configuration-snippet"): "auth_basic staff;"})),
         ("pcre", "/cart/b(?!/public", json!({nginx("use-regex"): "true", nginx("allowlist-source-range"): "192.0.2.0/24"})),
         ("https", "/cart/c", json!({nginx("force-ssl-redirect"): "True"})),
     ] {
@@ -139,7 +139,7 @@ async fn guards_fail_closed_and_untrusted_headers_are_dropped() {
     assert_eq!([world.status("/cart/a").await, world.status("/cart/b").await, world.status("/cart/c").await], ["403", "403", "308"]);
     let headers = "Proxy: forged\r\nX_Forwarded_For: forged\r\nX.Real.IP: forged\r\nX-Forwarded-Ssl: forged\r\nX-Kept: 1";
     let echoed = world.ask(&format!("{HOST}\r\n{headers}"), "/cart").await;
-    assert!(echoed.contains("x-kept: 1") && !echoed.contains("forged"), "{echoed}");
+    assert!(echoed.contains("X-Kept: 1") && !echoed.contains("forged"), "{echoed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -80,6 +80,7 @@ async fn world_with(gateways: bool) -> World {
     let options = Options {
         addresses: vec!["192.0.2.7".parse().unwrap(), "2001:db8::7".parse().unwrap()],
         gateway_api: gateways,
+        spool_directory: std::env::temp_dir(),
         nginx_classes: vec!["nginx".into()],
         cluster_domain: "cluster.local".into(),
         ..Options::default()
@@ -425,6 +426,9 @@ async fn a_gateway_beside_ingresses() {
     assert_eq!(seen(&world.client, "Gateway", "way", "/status/addresses/0/value").await, "192.0.2.7");
     let class = seen(&world.client, "GatewayClass", "oxikube", "/status/conditions").await;
     assert_eq!(conditions(&class), "Accepted=True/Accepted SupportedVersion=True/SupportedVersion");
+
+    let older = http::Request::get("/apis/gateway.networking.k8s.io/v1beta1/httproutes").body(Vec::new()).unwrap();
+    assert!(world.client.request_text(older).await.unwrap().contains("new.example.com"));
 
     let mut wrong = spec;
     wrong["rules"][1]["backendRefs"] = json!([{"name": "blue", "port": 80}]);

@@ -22,7 +22,7 @@ async fn tell(mut request: http::Request<Incoming>, peer: u16) -> Result<http::R
 }
 
 /// Speaks both versions, and tells what it has heard.
-async fn pod(has_tls: bool) -> u16 {
+pub async fn pod(has_tls: bool) -> u16 {
     let (_, certificate, key) = testkit::answers::certificates(&["pod"], vec![LOCAL]).unwrap();
     let key = rustls::sign::SingleCertAndKey::from(pki::tls::certified_key(&certificate, &key).unwrap());
     let mut config = pki::tls::server_config(Arc::new(key), pki::tls::ClientAuth::None).unwrap();

@@ -23,7 +23,7 @@ pub fn passes(ruleset: &Ruleset, from: IpAddr, to: SocketAddr, protocol: Protoco
     let packet = Packet { from, to, protocol };
     let family = if from.is_ipv4() { Family::Ip } else { Family::Ip6 };
     let table = ruleset.iter().find(|table| table.family == family).unwrap();
-    let base = table.chains.iter().filter(|(_, chain)| chain.hook.is_some());
+    let base = table.chains.iter().filter(|(_, chain)| chain.hook.is_some_and(|hook| hook.contains("forward")));
     base.map(|(name, _)| chain(table, name, &packet)).all(|verdict| verdict != Some(Verdict::Drop))
 }
 

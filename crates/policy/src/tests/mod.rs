@@ -1,5 +1,6 @@
 //! The compiled rules against a slow and obvious model, and upstream's documented examples.
 
+mod ingress_controller;
 mod meaning;
 mod model;
 mod random;

@@ -1,5 +1,6 @@
 //! Ingresses written for ingress-nginx.
 
+mod applications;
 mod auth;
 mod routing;
 mod traffic;
@@ -11,11 +12,14 @@ use api::core::v1::{ConfigMap, Secret};
 
 use super::*;
 
-/// Each part must be in `text`, unless it starts with `!`.
+/// Each part must be in `text`, unless it starts with `!`. Header names also match in lower case.
 #[track_caller]
 fn check(text: &str, parts: &[&str]) {
+    let lower = |line: &str| line.split_once(": ").map_or(line.to_owned(), |(name, value)| format!("{}: {value}", name.to_lowercase()));
+    let lowered: String = text.split_inclusive('\n').map(lower).collect();
+    let contains = |part: &str| text.contains(part) || lowered.contains(part);
     for part in parts {
-        assert!(part.strip_prefix('!').map_or(text.contains(part), |absent| !text.contains(absent)), "expected {part:?} in:\n{text}");
+        assert!(part.strip_prefix('!').map_or(contains(part), |absent| !contains(absent)), "expected {part:?} in:\n{text}");
     }
 }
 

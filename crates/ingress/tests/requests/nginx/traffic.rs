@@ -21,7 +21,7 @@ async fn silent_backends_time_out() {
     world.service("socket", &[backend().await]).await;
     world.route("a/", "web", &[("proxy-read-timeout", "2")]).await;
     world.route("b/", "socket", &[("proxy-read-timeout", "2")]).await;
-    world.route("c/", "web", &[("proxy-send-timeout", "1"), ("proxy-read-timeout", "3600")]).await;
+    world.route("c/", "web", &[("proxy-send-timeout", "1"), ("proxy-read-timeout", "3600"), ("proxy-request-buffering", "off")]).await;
     let upgrade = "GET / HTTP/1.1\r\nhost: b\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n";
     // Each returns only when the proxy closes the connection.
     let (silent, upload, ..) = tokio::join!(

@@ -33,6 +33,18 @@ spec:
   defaultBackend: {service: {name: hello, port: {name: http}}}
 "#;
 
+const POLICY: &str = r#"
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: hello}
+spec:
+  podSelector: {}
+  ingress:
+  - from:
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress-nginx}}
+      podSelector: {matchLabels: {app.kubernetes.io/name: ingress-nginx}}
+"#;
+
 pub fn run(binary: &Path) -> Result<()> {
     let lans = Lans::new(1)?;
     let host = |name, number| TestHost::on_lan(name, &lans, 0, number);
@@ -44,7 +56,9 @@ pub fn run(binary: &Path) -> Result<()> {
         "--ingress",
         "--ingress-access-log",
     ]))?;
-    plane.apply(HELLO)?;
+    // The backend must be on another node than the controller, because policies always admit a pod's own node.
+    plane.kubectl(&["cordon", "worker"])?;
+    plane.apply(&HELLO.replace("replicas: 5", "replicas: 1"))?;
     let as_worker = |arguments: &[&str]| plane.kubectl(&[arguments, &AS_WORKER].concat());
     fails_with(as_worker(&APPROVE), "forbidden")?;
     fails_with(as_worker(&["get", "ingresses"]), "forbidden")?;
@@ -60,7 +74,9 @@ pub fn run(binary: &Path) -> Result<()> {
     for forbidden in [["get", "secrets"], ["get", "secret/unrelated"], ["delete", "secret/users"], ["delete", "ingress/hello"]] {
         fails_with(as_worker(&forbidden), "forbidden")?;
     }
-    external_auth(&plane, &worker, &host("ingauth", 3)?)?;
+    let outside = host("ingauth", 3)?;
+    network_policy(&plane, &worker, &outside)?;
+    external_servers(&plane, &worker, &outside)?;
     let log = std::fs::read_to_string(worker.host.path("data/ingress-access.log"))?;
     ensure!(log.contains("127.0.0.1 - ann ["), "{log}");
     plane.kubectl(&["create", "rolebinding", "viewer", "--clusterrole=view", "--user=viewer"])?;
@@ -84,19 +100,44 @@ fn responds(node: &Cluster, url: &str, expected: &str) -> Result<()> {
     })
 }
 
-/// The same server is asked on a LAN host, but not on a node.
-fn external_auth(plane: &Cluster, worker: &Cluster, outside: &TestHost) -> Result<()> {
+/// The controller is admitted as ingress-nginx. Other traffic from or through its node is not.
+fn network_policy(plane: &Cluster, worker: &Cluster, outside: &TestHost) -> Result<()> {
+    let (pod, service) = (plane.jsonpath(&["pods"], "{.items[0].status.podIP}")?, plane.jsonpath(&["service/hello"], "{.spec.clusterIP}")?);
+    // As on a host without a default route.
+    output(worker.host.command("ip").args(["route", "add", &service, "dev", "oxi0"]))?;
+    let others = [(&worker.host, format!("{pod}:8080")), (&worker.host, service), (outside, format!("{}:30080", worker.host.address()))];
+    let get = |host: &TestHost, url: &str| output(host.command("curl").args(["-sS", "--noproxy", "*", "--connect-timeout", "0.5", url]));
+    others.iter().try_for_each(|(host, url)| wait::until(LIMIT, url, || get(host, url).map(drop)))?;
+    plane.apply(POLICY)?;
+    others.iter().try_for_each(|(host, url)| wait::until(LIMIT, url, || fails_with(get(host, url), "(28)")))?;
+    responds(worker, "ann:word@127.0.0.1", "hello-")?;
+
+    // Over VXLAN, the node has the first address of its pod CIDR.
+    let overlay = plane.jsonpath(&["node/worker"], "{.spec.podCIDR}")?.replace("/24", "/32");
+    let blocks = [format!("{}/32", worker.host.address()), overlay].map(|cidr| serde_json::json!({"ipBlock": {"cidr": cidr}}));
+    let peer = serde_json::json!({"spec": {"ingress": [{"from": blocks}]}});
+    plane.kubectl(&["patch", "networkpolicy/hello", "--type=merge", "-p", &peer.to_string()])?;
+    wait::until(LIMIT, "the node is admitted", || get(&worker.host, &others[0].1))?;
+    responds(worker, "ann:word@127.0.0.1", "hello-")
+}
+
+/// `auth-url` and an ExternalName reach the same server on a LAN host, but not on a node.
+fn external_servers(plane: &Cluster, worker: &Cluster, outside: &TestHost) -> Result<()> {
+    plane.kubectl(&["create", "ingress", "away", "--class=nginx", &format!("--rule=/away=away:{AUTH_PORT}")])?;
     for (host, expected) in [(&plane.host, "is not allowed"), (outside, "server rejected"), (&worker.host, "is not allowed")] {
         let listener = host.listen(AUTH_PORT)?;
         listener.set_nonblocking(true)?;
         let annotation = format!("nginx.ingress.kubernetes.io/auth-url=http://{}:{AUTH_PORT}/", host.address());
         plane.kubectl(&["annotate", "--overwrite", "ingress/hello", &annotation])?;
+        let spec = format!("{{type: ExternalName, externalName: {}}}", host.address());
+        plane.apply(&format!("apiVersion: v1\nkind: Service\nmetadata: {{name: away}}\nspec: {spec}"))?;
         std::thread::scope(|scope| {
-            let client = scope.spawn(|| responds(worker, "ann:word@127.0.0.1", expected));
+            let client = scope
+                .spawn(|| responds(worker, "ann:word@127.0.0.1", expected).and_then(|()| responds(worker, "127.0.0.1/away", expected)));
             while !client.is_finished() {
                 if let Ok((mut stream, _)) = listener.accept() {
                     BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-                    _ = stream.write_all(b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n");
+                    _ = stream.write_all(b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\nserver rejected");
                 }
                 std::thread::sleep(Duration::from_millis(20));
             }
