@@ -1,8 +1,8 @@
 //! The rows of the table of kinds as the server runs them: each with the cache that holds its objects. What CustomResourceDefinitions add comes
 //! by `crate::definitions`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
 use kinds::selecting::SelectableFields;
@@ -27,6 +27,8 @@ pub struct Resource {
     pub converter: Option<Arc<Converter>>,
     /// The revision at which its definition changed or went; one for all rows that are made of the same spec.
     pub end: Arc<AtomicI64>,
+    /// Of its OpenAPI description; computed on first use.
+    pub digest: OnceLock<[u8; 32]>,
 }
 
 impl Resource {
@@ -39,6 +41,7 @@ impl Resource {
             list_kind: format!("{}List", row.info().kind),
             fields: SelectableFields::of(&*row),
             converter: None,
+            digest: OnceLock::new(),
             end: Arc::new(AtomicI64::new(i64::MAX)),
             row,
         }

@@ -6,7 +6,7 @@ pub mod health;
 mod openapi;
 pub mod pages;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::StatusError;
 use bytes::Bytes;
@@ -59,27 +59,25 @@ struct Documents {
     table: Arc<Table>,
     merged: Arc<Merged>,
     /// `/api` and `/apis` as one aggregated list each.
-    core: Document,
-    groups: Document,
+    core: OnceLock<Document>,
+    groups: OnceLock<Document>,
     openapi: Arc<openapi::OpenApi>,
 }
 
 impl Documents {
-    fn new(table: Arc<Table>, merged: Merged) -> Self {
+    fn new(table: Arc<Table>, merged: Merged, previous: Option<&Self>) -> Self {
         let merged = Arc::new(merged);
-        Self {
-            core: Document::new(&documents::aggregated(&table, true)),
-            groups: Document::new(&merged.aggregated(documents::aggregated(&table, false))),
-            openapi: Arc::new(openapi::OpenApi::new(table.clone(), merged.clone())),
-            table,
-            merged,
-        }
+        let openapi = match previous {
+            Some(previous) => previous.openapi.successor(table.clone(), merged.clone()),
+            None => openapi::OpenApi::new(table.clone(), merged.clone()),
+        };
+        Self { core: OnceLock::new(), groups: OnceLock::new(), openapi: Arc::new(openapi), table, merged }
     }
 }
 
 impl Discovery {
     pub fn new(tables: Arc<Tables>, aggregation: Arc<Aggregation>) -> Self {
-        Self { made: Mutex::new(Arc::new(Documents::new(tables.now(), Merged::default()))), tables, aggregation }
+        Self { made: Mutex::new(Arc::new(Documents::new(tables.now(), Merged::default(), None))), tables, aggregation }
     }
 
     /// The documents of the table as it is now.
@@ -87,7 +85,7 @@ impl Discovery {
         let (table, merged) = (self.tables.now(), self.aggregation.merged());
         let mut made = self.made.lock();
         if !Arc::ptr_eq(&made.table, &table) || *made.merged != merged {
-            *made = Arc::new(Documents::new(table, merged));
+            *made = Arc::new(Documents::new(table, merged, Some(&**made)));
         }
         made.clone()
     }
@@ -121,7 +119,11 @@ pub async fn serve(core: Arc<Core>, request: Request<()>) -> Result<Response<Bod
         "/openid/v1/jwks" => return key_document(core.auth.tokens.jwks(), "application/jwk-set+json"),
         "/" => return json(request, &query, &documents.merged.paths(documents::paths(&documents.table))),
         "/api" | "/apis" if wants_aggregated(request) => {
-            let document = if path == "/api" { &documents.core } else { &documents.groups };
+            let Documents { table, merged, .. } = &*documents;
+            let document = match path {
+                "/api" => documents.core.get_or_init(|| Document::new(&documents::aggregated(table, true))),
+                _ => documents.groups.get_or_init(|| Document::new(&merged.aggregated(documents::aggregated(table, false)))),
+            };
             return Ok(aggregated(request, document));
         }
         "/api" => return json(request, &query, &documents::core_versions(&core.options)),

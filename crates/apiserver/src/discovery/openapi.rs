@@ -1,5 +1,6 @@
-//! `/openapi/v2` and `/openapi/v3`: made when first asked for, kept compressed.
+//! `/openapi/v2` and `/openapi/v3`: made when first asked for, kept compressed. A v3 document lasts until a resource in it changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +11,12 @@ use http::header::{CONTENT_ENCODING, ETAG, HeaderValue, IF_NONE_MATCH, VARY};
 use http::{Request, Response};
 use kinds::Row;
 use parking_lot::Mutex;
+use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::aggregation::{Description, Merged};
-use crate::table::Table;
+use crate::table::{Resource, Table};
 use crate::transport::body::Body;
 use crate::transport::response::{self, no_such_page};
 
@@ -37,6 +39,7 @@ struct Packed {
 /// What other servers say of themselves changes without a word, and they may not have answered.
 const OTHERS_KEPT: Duration = Duration::from_secs(60);
 
+#[derive(Clone)]
 struct Kept {
     document: Arc<Packed>,
     until: Option<Instant>,
@@ -53,6 +56,19 @@ pub struct OpenApi {
 impl OpenApi {
     pub fn new(table: Arc<Table>, merged: Arc<Merged>) -> Self {
         Self { table, merged, made: Mutex::default(), making: Arc::default() }
+    }
+
+    /// For a changed table. Inherits the documents of unchanged group versions.
+    pub fn successor(&self, table: Arc<Table>, merged: Arc<Merged>) -> Self {
+        let mut made = self.made.lock().clone();
+        if !made.is_empty() {
+            let (old, new) = (by_document(&self.table), by_document(&table));
+            made.retain(|(path, _), _| {
+                let both = path.strip_prefix("/openapi/v3/").and_then(|path| old.get(path).zip(new.get(path)));
+                both.is_some_and(|(old, new)| old.iter().map(|resource| resource.id).eq(new.iter().map(|resource| resource.id)))
+            });
+        }
+        Self { made: Mutex::new(made), ..Self::new(table, merged) }
     }
 
     /// `path` without a trailing slash, below `/openapi`.
@@ -116,13 +132,7 @@ fn make(table: &Table, merged: &Merged, path: &str, form: Form, others: &[Descri
             let is_json = form == Form::Json;
             return Some(if is_json { document.to_string().into() } else { kinds::openapi::v2_protobuf(&document) });
         }
-        ("/openapi/v3", _) => {
-            let own = kinds::openapi::v3_index(rows);
-            return match serde_json::from_slice(&own) {
-                Ok(index) if !merged.is_empty() => Some(merged.openapi(index).to_string().into()),
-                _ => Some(own),
-            };
-        }
+        ("/openapi/v3", _) => return Some(merged.openapi(index(table)).to_string().into()),
         _ => {}
     }
     let rest = path.strip_prefix("/openapi/v3/")?;
@@ -131,6 +141,29 @@ fn make(table: &Table, merged: &Merged, path: &str, form: Form, others: &[Descri
     }
     let (group, version) = rest.strip_prefix("apis/")?.split_once('/')?;
     kinds::openapi::v3(rows, group, version)
+}
+
+/// The resources of each path below `/openapi/v3`.
+fn by_document(table: &Table) -> BTreeMap<String, Vec<&Resource>> {
+    let mut documents: BTreeMap<String, Vec<&Resource>> = BTreeMap::new();
+    for resource in table.all() {
+        documents.entry(kinds::openapi::api_path(resource.info().group, resource.info().version)).or_default().push(resource);
+    }
+    documents
+}
+
+/// `/openapi/v3`: the URL of each document, with a hash that changes when the document does. Reads only new resources' schemas.
+fn index(table: &Table) -> Value {
+    let mut paths = Map::new();
+    for (path, resources) in by_document(table) {
+        let mut hash = Sha256::new();
+        for resource in resources {
+            hash.update(resource.digest.get_or_init(|| kinds::openapi::digest(&*resource.row)));
+        }
+        let url = format!("/openapi/v3/{path}?hash={}", super::hex(&hash.finalize()));
+        paths.insert(path, json!({"serverRelativeURL": url}));
+    }
+    json!({"paths": paths})
 }
 
 fn pack(bytes: &[u8]) -> Result<Packed, StatusError> {
@@ -150,7 +183,49 @@ fn unpack(gzip: &[u8]) -> Result<Bytes, StatusError> {
 
 #[cfg(test)]
 mod tests {
+    use store::{Event, EventKind, KeyValue};
+
     use super::*;
+    use crate::definitions::{PREFIX, Tables};
+
+    fn write_crd(tables: &Tables, kind: EventKind, group: usize, field: &str) {
+        let (name, names) = (format!("boats.g{group}.test"), json!({"plural": "boats", "kind": "Boat"}));
+        let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {field: {"type": "string"}}}});
+        let versions = json!([{"name": "v1", "served": true, "storage": true, "schema": schema}]);
+        let spec = json!({"group": format!("g{group}.test"), "scope": "Cluster", "names": names, "versions": versions});
+        let status = json!({"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]});
+        let value = json!({"metadata": {"name": name}, "spec": spec, "status": status}).to_string().into();
+        tables.learn(&Event { kind, kv: KeyValue { key: format!("{PREFIX}{name}").into(), value, ..KeyValue::default() }, prev_kv: None });
+        tables.publish();
+    }
+
+    #[tokio::test]
+    async fn work_is_proportional_to_the_changed_crds() {
+        let tables = Tables::new(Arc::new(Table::new(&[])));
+        let (mut api, mut known) = (Arc::new(OpenApi::new(tables.now(), Arc::default())), Value::Null);
+        // Fetches everything. Counts the schemas hashed, the documents built and the URLs changed.
+        let mut refresh = async || {
+            api = Arc::new(api.successor(tables.now(), Arc::default()));
+            let hashed = api.table.all().iter().filter(|resource| resource.digest.get().is_none()).count();
+            let index = api.document("/openapi/v3".into(), Form::Json).await.unwrap().unwrap();
+            let index: Value = serde_json::from_slice(&unpack(&index.gzip).unwrap()).unwrap();
+            let (paths, cached) = (index["paths"].as_object().unwrap(), api.made.lock().len());
+            for path in paths.keys() {
+                api.document(format!("/openapi/v3/{path}"), Form::Json).await.unwrap().unwrap();
+            }
+            assert_eq!(api.made.lock().len(), paths.len() + 1, "a deleted CRD's document remains");
+            let work =
+                [hashed, paths.len() + 1 - cached, paths.iter().filter(|(path, url)| known["paths"][path.as_str()] != **url).count()];
+            known = index;
+            work
+        };
+        (0..8).for_each(|group| write_crd(&tables, EventKind::Put, group, "a"));
+        assert_eq!(refresh().await, [8; 3]);
+        for (kind, group, expected) in [(EventKind::Put, 3, 1), (EventKind::Put, 3, 0), (EventKind::Put, 8, 1), (EventKind::Delete, 0, 0)] {
+            write_crd(&tables, kind, group, "b");
+            assert_eq!(refresh().await, [expected; 3], "group {group}");
+        }
+    }
 
     #[test]
     fn protobuf_by_either_name() {

@@ -9,10 +9,9 @@ mod gnostic;
 mod paths;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::facts;
 use crate::row::Row;
 use definitions::Definitions;
 pub(crate) use definitions::schema_of as schema_name;
@@ -29,24 +28,16 @@ pub fn v2_protobuf(document: &Value) -> Bytes {
     gnostic::encode(document).into()
 }
 
-/// `/openapi/v3`: a path per group and version, with a hash that changes when the document does.
-pub fn v3_index(rows: &[&dyn Row]) -> Bytes {
-    let mut index = serde_json::Map::new();
-    for (group, version) in group_versions(rows) {
-        let path = api_path(group, version);
-        let mut hash = Sha256::new();
-        hash.update(env!("CARGO_PKG_VERSION"));
-        for row in of_version(rows, group, version) {
-            hash.update(format!("{:?}", row.info()));
-            // A built-in kind's schema is this build's.
-            if facts::type_of(row.info().schema).is_none() {
-                hash.update(Value::Object(Definitions::of(&[row], Dialect::V3).schemas).to_string());
-            }
-        }
-        let hash: String = hash.finalize().iter().map(|byte| format!("{byte:02X}")).collect();
-        index.insert(path.clone(), json!({"serverRelativeURL": format!("/openapi/v3/{path}?hash={hash}")}));
-    }
-    Value::Object(serde_json::Map::from_iter([("paths".to_owned(), Value::Object(index))])).to_string().into()
+/// Changes when a row's part of the documents does. Takes time in proportion to a custom resource's schema, so callers keep it.
+pub fn digest(row: &dyn Row) -> [u8; 32] {
+    // A built-in kind's schema is this build's.
+    let schema = row.openapi().map(|schema| schema.to_string()).unwrap_or_default();
+    Sha256::new().chain_update(env!("CARGO_PKG_VERSION")).chain_update(format!("{:?}", row.info())).chain_update(schema).finalize().into()
+}
+
+/// `api/v1`, `apis/apps/v1`.
+pub fn api_path(group: &str, version: &str) -> String {
+    if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
 /// `/openapi/v3/apis/GROUP/VERSION` (or `/openapi/v3/api/v1`) as JSON. None: no row is of that version.
@@ -61,23 +52,6 @@ pub fn v3(rows: &[&dyn Row], group: &str, version: &str) -> Option<Bytes> {
 
 fn of_version<'r>(rows: &'r [&'r dyn Row], group: &str, version: &str) -> impl Iterator<Item = &'r dyn Row> {
     rows.iter().copied().filter(move |row| row.info().group == group && row.info().version == version)
-}
-
-/// Each once, in the order of the rows.
-fn group_versions<'r>(rows: &'r [&'r dyn Row]) -> Vec<(&'r str, &'r str)> {
-    let mut found: Vec<(&str, &str)> = Vec::new();
-    for row in rows {
-        let version = (row.info().group, row.info().version);
-        if !found.contains(&version) {
-            found.push(version);
-        }
-    }
-    found
-}
-
-/// `api/v1`, `apis/apps/v1`.
-fn api_path(group: &str, version: &str) -> String {
-    if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
 #[cfg(test)]

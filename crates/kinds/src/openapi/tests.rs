@@ -1,6 +1,6 @@
 //! Documents are whole, and hold what kubectl looks for.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::rows::rows;
@@ -49,10 +49,8 @@ fn v2_is_whole() {
 
 #[test]
 fn v3_has_what_kubectl_looks_for() {
-    let index = document(&v3_index(rows()));
-    let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().unwrap();
-    assert!(url.starts_with("/openapi/v3/apis/apps/v1?hash="), "{url}");
-    for (group, version) in group_versions(rows()) {
+    let versions: std::collections::BTreeSet<_> = rows().iter().map(|row| (row.info().group, row.info().version)).collect();
+    for (group, version) in versions {
         let doc = document(&v3(rows(), group, version).unwrap());
         check_references(&doc, &doc);
     }
