@@ -30,6 +30,6 @@ pub use kube::{self, Client, Resource, ResourceExt};
 pub use leader::{LeaderElector, LeaderOptions};
 pub use meta::{Object, ObjectKey, controller_of, is_controlled_by, key_of, object_ref, owner_reference};
 pub use node_annotation::annotate_node;
-pub use queue::WorkQueue;
+pub use queue::{QueueObserver, WorkQueue};
 pub use recorder::{EventType, Recorder};
 pub use watch::Selection;

@@ -15,6 +15,15 @@ use tokio::time::Instant;
 const BASE_DELAY: Duration = Duration::from_millis(5);
 const MAX_DELAY: Duration = Duration::from_secs(1000);
 
+/// Receives a queue's measurements. Called with the queue locked.
+pub trait QueueObserver: Send + Sync {
+    /// An item became ready for a worker.
+    fn added(&self);
+
+    /// A worker took an item that had been ready for `waited`.
+    fn taken(&self, waited: Duration);
+}
+
 /// Cheap to clone; all clones are one queue.
 pub struct WorkQueue<T> {
     shared: Arc<Shared<T>>,
@@ -32,7 +41,8 @@ struct Shared<T> {
 }
 
 struct State<T> {
-    ready: VecDeque<T>,
+    ready: VecDeque<(T, Instant)>,
+    observer: Option<Box<dyn QueueObserver>>,
     /// Waiting in `ready`, or to be put there when its worker is done.
     dirty: HashSet<T>,
     processing: HashSet<T>,
@@ -78,6 +88,7 @@ impl<T: Clone + Eq + Hash> WorkQueue<T> {
     pub fn new() -> Self {
         let state = State {
             ready: VecDeque::new(),
+            observer: None,
             dirty: HashSet::new(),
             processing: HashSet::new(),
             delayed: BinaryHeap::new(),
@@ -87,6 +98,12 @@ impl<T: Clone + Eq + Hash> WorkQueue<T> {
             shut_down: false,
         };
         Self { shared: Arc::new(Shared { state: Mutex::new(state), wake: Notify::new() }) }
+    }
+
+    pub fn observed(observer: Box<dyn QueueObserver>) -> Self {
+        let queue = Self::new();
+        queue.shared.state.lock().observer = Some(observer);
+        queue
     }
 
     /// Adds an item now. Does nothing when it already waits.
@@ -204,16 +221,21 @@ impl<T: Clone + Eq + Hash> State<T> {
         if self.shut_down || !self.dirty.insert(item.clone()) || self.processing.contains(&item) {
             return false;
         }
-        self.ready.push_back(item);
+        self.push(item);
         true
+    }
+
+    fn push(&mut self, item: T) {
+        self.ready.push_back((item, base::clock::monotonic()));
+        if let Some(observer) = &self.observer {
+            observer.added();
+        }
     }
 
     /// Ends the work on an item. Whether a worker has something new to take.
     fn release(&mut self, item: &T) -> bool {
         let released = self.processing.take(item).filter(|item| self.dirty.contains(item));
-        let is_again = released.is_some();
-        self.ready.extend(released);
-        is_again
+        released.map(|item| self.push(item)).is_some()
     }
 
     /// When something happens by time alone.
@@ -237,7 +259,10 @@ impl<T: Clone + Eq + Hash> State<T> {
     }
 
     fn take(&mut self) -> Option<T> {
-        let item = self.ready.pop_front()?;
+        let (item, since) = self.ready.pop_front()?;
+        if let Some(observer) = &self.observer {
+            observer.taken(since.elapsed());
+        }
         self.dirty.remove(&item);
         self.processing.insert(item.clone());
         Some(item)

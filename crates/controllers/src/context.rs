@@ -5,6 +5,8 @@ use std::sync::Arc;
 use base::Tasks;
 use client::{Client, Informer, Informers, Object, Recorder};
 
+use crate::metrics::Metrics;
+
 /// The clients of the controller manager. With upstream's `--use-service-account-credentials` every controller has its own identity, a service account in
 /// kube-system with just its role (`system:controller:...`).
 #[derive(Clone)]
@@ -32,12 +34,18 @@ impl Clients {
 pub struct Context {
     pub informers: Informers,
     pub tasks: Tasks,
+    pub metrics: Metrics,
     clients: Clients,
 }
 
 impl Context {
     pub fn new(clients: Clients, tasks: Tasks) -> Self {
-        Self { informers: Informers::new(clients.root.clone(), tasks.clone()), tasks, clients }
+        Self {
+            informers: Informers::new(clients.root.clone(), tasks.clone()),
+            tasks,
+            clients,
+            metrics: Metrics::new(&mut Default::default()),
+        }
     }
 
     pub fn informer<K: Object<DynamicType = ()>>(&self) -> Informer<K> {

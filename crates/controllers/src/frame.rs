@@ -11,13 +11,10 @@ use std::time::Duration;
 use base::{Boxed, Tasks};
 use client::WorkQueue;
 use futures::FutureExt;
-use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
 use tracing::Instrument;
+
+pub use crate::metrics::Metrics;
+use crate::metrics::Name;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -108,36 +105,9 @@ pub trait Controller: Send + Sync + 'static {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Name {
-    name: &'static str,
-}
-
-/// The work queues' metrics under upstream's names (component-base/metrics/prometheus/workqueue).
-#[derive(Clone)]
-pub struct Metrics {
-    depth: Family<Name, Gauge>,
-    retries: Family<Name, Counter>,
-    duration: Family<Name, Histogram, fn() -> Histogram>,
-}
-
-impl Metrics {
-    pub fn new(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            depth: Family::default(),
-            retries: Family::default(),
-            duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(1e-6, 10.0, 8))),
-        };
-        registry.register("workqueue_depth", "Current depth of the work queue", metrics.depth.clone());
-        registry.register("workqueue_retries", "Total number of work queue retries", metrics.retries.clone());
-        registry.register("workqueue_work_duration_seconds", "Seconds that one reconcile took", metrics.duration.clone());
-        metrics
-    }
-}
-
 /// Runs a controller with so many workers until the tasks are stopped. Returns at once.
 pub fn run<C: Controller>(controller: C, workers: usize, tasks: &Tasks, metrics: &Metrics) {
-    let queue = WorkQueue::new();
+    let queue = WorkQueue::observed(metrics.queue(controller.name()));
     controller.watch(&queue);
     Loop { controller: Arc::new(controller), queue, metrics: metrics.clone() }.start(workers, tasks);
 }
@@ -195,7 +165,6 @@ impl<K: Clone + Eq + Hash + fmt::Display + fmt::Debug + Send + Sync + 'static> L
             let outcome = AssertUnwindSafe(self.controller.look(&key)).catch_unwind().instrument(span).await;
             self.metrics.duration.get_or_create(&name).observe(started.elapsed().as_secs_f64());
             self.settle(&name, &key, outcome);
-            self.metrics.depth.get_or_create(&name).set(i64::try_from(self.queue.len()).unwrap_or(i64::MAX));
         }
     }
 
@@ -233,6 +202,8 @@ impl<K: Clone + Eq + Hash + fmt::Display + fmt::Debug + Send + Sync + 'static> L
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
+
+    use prometheus_client::registry::Registry;
 
     use super::*;
 

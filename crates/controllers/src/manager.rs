@@ -223,7 +223,8 @@ impl ControllerManager {
     }
 
     fn start(self, tasks: &Tasks) {
-        let context = Context::new(self.clients, tasks.clone());
+        let mut context = Context::new(self.clients, tasks.clone());
+        context.metrics = self.metrics.clone();
         match &self.common {
             Some(common) => common.lend(&context.informers),
             None => _ = context.informers.condensed::<Node>(without_lists),

@@ -10,23 +10,23 @@ use anyhow::{Result, bail};
 use base::scrape::{Family, Kind};
 use base::{Boxed, Tasks};
 use client::Client;
+use controllers::built_in::Component;
 use futures::FutureExt;
 use node_state::Installation;
-use node_state::report::Check;
+use node_state::report::{Check, State};
 use parking_lot::Mutex;
 use serve::flags::CertificateFiles;
-use serve::secure::{Metrics, ServeError};
+use serve::secure::{Metrics, Page, ServeError};
 use steps::components::has_arg;
 
+use crate::scrape_targets::{DATASTORE_URL, Listener, Target};
 use crate::supervisor::Supervisor;
 
-/// kubeadm's `--listen-metrics-urls`.
-const DATASTORE_URL: &str = "http://127.0.0.1:2381";
 const RETRY: Duration = Duration::from_secs(3);
 
 /// The endpoint of a component that runs under leader election.
 pub struct Endpoint<'a> {
-    pub component: &'static str,
+    pub component: Component,
     /// Its name in the supervisor.
     pub name: &'static str,
     /// The operator's flags for the component.
@@ -59,27 +59,38 @@ impl Source {
         });
     }
 
-    fn encode(&self, component: &str) -> Result<String, std::fmt::Error> {
+    fn encode(&self, component: &str, page: Page) -> Result<String, std::fmt::Error> {
         const GAUGE: &str = "leader_election_master_status";
         let current = self.0.lock().clone();
-        let (is_leader, own) = (u8::from(current.is_some()), current.map(|metrics| metrics()).transpose()?.unwrap_or_default());
+        let (is_leader, own) = (u8::from(current.is_some()), current.map(|metrics| metrics(page)).transpose()?.unwrap_or_default());
+        if page != Page::Component {
+            return Ok(own);
+        }
         Ok(Family::single(GAUGE, Kind::GAUGE, "1 on the leader, 0 on standby.", &[("name", component)], is_leader.into()) + &own)
     }
 }
 
 impl Endpoint<'_> {
-    pub async fn start(self, node: &Installation, supervisor: &Supervisor) -> Result<Source> {
-        let (Self { component, name, args, mut address, mut certificate, client }, source) = (self, Source::default());
+    pub async fn start(self, node: &Installation, supervisor: &Supervisor) -> Result<(Source, Option<Target>)> {
+        let (Self { component: kind, name, args, mut address, mut certificate, client }, source) = (self, Source::default());
         if address.port() == 0 {
-            return Ok(source);
+            return Ok((source, None));
         }
+        let (component, is_explicit) = (kind.label().1, has_arg(args, "bind-address"));
         // As with kubeadm and k3s.
-        if !has_arg(args, "bind-address") {
+        if !is_explicit {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
         certificate.client_ca_file.get_or_insert_with(|| node.layout.pki().join("ca.crt"));
         let (served, reporter) = (source.clone(), supervisor.clone());
-        let server = serve::Secure { metrics: Arc::new(move || served.encode(component)), client, certificate };
+        let report = supervisor.report();
+        // The endpoint outlives a crashed component, so the scrape must fail for an alert to fire.
+        let metrics: Metrics = Arc::new(move |page| {
+            let has_failed = report.borrow().components.iter().any(|own| own.name == component && matches!(own.state, State::Failed));
+            if has_failed { Err(std::fmt::Error) } else { served.encode(component, page) }
+        });
+        let server = serve::Secure { metrics, client, certificate };
+        let target = Target::new(kind, address, is_explicit, Listener::Tls(Arc::new(server.clone())));
         let start = move |tasks: Tasks| {
             let (server, serving) = (server.clone(), tasks.clone());
             let bind = move || {
@@ -97,7 +108,7 @@ impl Endpoint<'_> {
             listen(Box::new(bind), warning, reporter.clone(), tasks)
         };
         supervisor.start(name, start).await?;
-        Ok(source)
+        Ok((source, target))
     }
 }
 

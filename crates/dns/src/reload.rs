@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use base::Tasks;
 use client::{Api, Client, EventType, Informer, Recorder, Selection, object_ref};
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use serve::plain as http;
 use tokio::sync::Notify;
 
@@ -19,6 +19,9 @@ use crate::server::{Shared, side_answer};
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "coredns";
+const SERVICE: &str = "kube-dns";
+/// A metrics endpoint that admits only the clients of DNS.
+pub const CLUSTER_METRICS: &str = "cluster metrics";
 const KEY: &str = "Corefile";
 /// Source: CoreDNS plugin/reload.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -72,13 +75,12 @@ struct Sides {
 impl Sides {
     async fn set(&mut self, shared: &Arc<Shared>, wanted: &[Side], tasks: &Tasks) {
         let is_wanted = |key: &(&'static str, SocketAddr)| wanted.iter().any(|side| (side.what, side.address) == *key);
-        self.open.retain(|key, tasks| {
-            let stays = is_wanted(key);
-            if !stays {
-                tasks.stop();
-            }
-            stays
-        });
+        let closed: Vec<_> = self.open.extract_if(|key, _| !is_wanted(key)).collect();
+        for (_, tasks) in closed {
+            tasks.stop();
+            // Its port may be needed below.
+            tasks.join().await;
+        }
         for Side { what, address, line } in wanted {
             // Flags may have opened it already.
             if self.open.contains_key(&(*what, *address)) || shared.sides.contains(&(*what, *address)) {
@@ -87,18 +89,38 @@ impl Sides {
             match http::bind(*address).await {
                 Ok(listener) => {
                     let (own, shared, what) = (tasks.child(), shared.clone(), *what);
+                    let clients = shared.clone();
+                    let allows: http::Filter = Box::new(move |from| what != CLUSTER_METRICS || clients.allows(from));
                     let handler: http::Handler = Arc::new(move |path: &str| side_answer(&shared, what, path));
-                    own.spawn("dns side server", http::serve(listener, handler));
+                    own.spawn("dns side server", http::serve_to(listener, handler, allows));
                     self.open.insert((what, *address), own);
                 }
+                Err(error) if *what == CLUSTER_METRICS => tracing::warn!("DNS metrics are not served at {address}: {error}"),
                 Err(error) => tracing::warn!("Corefile:{line}: {what} is not served at {address}: {error}"),
             }
         }
     }
 }
 
+/// See `Dns::on_node`.
+pub struct OnNode {
+    pub metrics_port: u16,
+    pub services: Informer<Service>,
+}
+
+impl OnNode {
+    fn adjust(&self, sides: &mut Vec<Side>, own: &[SocketAddr]) {
+        let service = self.services.get(Some(NAMESPACE), SERVICE);
+        if service.is_none_or(|service| service.spec.as_ref().is_some_and(|spec| spec.selector.is_some())) {
+            sides.clear();
+        } else if sides.iter().all(|side| side.address.port() != self.metrics_port || side.address.ip().is_loopback()) {
+            sides.extend(own.iter().map(|own| Side { what: CLUSTER_METRICS, address: (own.ip(), self.metrics_port).into(), line: 0 }));
+        }
+    }
+}
+
 /// Returns when the first settings hold; goes on in a task.
-pub async fn start(shared: &Arc<Shared>, client: &Client, options: &Options, tasks: &Tasks) {
+pub async fn start(shared: &Arc<Shared>, client: &Client, options: &Options, node: Option<OnNode>, tasks: &Tasks) {
     let mut sides = Sides::default();
     if let Some(path) = options.conf.clone() {
         let settings = shared.settings.lock().clone();
@@ -111,6 +133,14 @@ pub async fn start(shared: &Arc<Shared>, client: &Client, options: &Options, tas
     let changed = Arc::new(Notify::new());
     let notify = changed.clone();
     maps.on_change(move |_| notify.notify_one());
+    if let Some(node) = &node {
+        let notify = changed.clone();
+        node.services.on_change(move |delta| {
+            if delta.object().metadata.name.as_deref() == Some(SERVICE) {
+                notify.notify_one();
+            }
+        });
+    }
     if tokio::time::timeout(PATIENCE, maps.synced()).await.is_err() {
         tracing::warn!("the ConfigMap {NAMESPACE}/{NAME} cannot be read yet; the flags' settings apply until then");
     }
@@ -118,6 +148,7 @@ pub async fn start(shared: &Arc<Shared>, client: &Client, options: &Options, tas
         shared: shared.clone(),
         maps,
         sides,
+        node,
         usual: options.corefile(),
         text: options.corefile(),
         recorder: Recorder::new(client.clone(), "coredns", ""),
@@ -136,6 +167,7 @@ struct MapFollower {
     shared: Arc<Shared>,
     maps: Informer<ConfigMap>,
     sides: Sides,
+    node: Option<OnNode>,
     /// Without one.
     usual: String,
     /// The one that was looked at last.
@@ -146,6 +178,15 @@ struct MapFollower {
 
 impl MapFollower {
     async fn look(&mut self) {
+        self.reload();
+        let mut sides = self.shared.settings.lock().sides.clone();
+        if let Some(node) = &self.node {
+            node.adjust(&mut sides, &self.shared.own);
+        }
+        self.sides.set(&self.shared, &sides, &self.tasks).await;
+    }
+
+    fn reload(&mut self) {
         let map = self.maps.get(Some(NAMESPACE), NAME);
         let text = map.as_ref().and_then(|map| map.data.as_ref()?.get(KEY)).unwrap_or(&self.usual);
         if *text == self.text {
@@ -155,7 +196,6 @@ impl MapFollower {
         match read(text) {
             Ok(settings) => {
                 self.shared.take(&settings);
-                self.sides.set(&self.shared, &settings.sides, &self.tasks).await;
                 tracing::info!("the Corefile of the ConfigMap {NAMESPACE}/{NAME} is in effect");
             }
             Err(fault) => {

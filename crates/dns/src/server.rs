@@ -62,6 +62,7 @@ pub struct Dns {
     sockets: Vec<Socket>,
     side: Vec<(&'static str, TcpListener)>,
     ready: watch::Sender<bool>,
+    node_metrics_port: Option<u16>,
 }
 
 /// What every question needs.
@@ -73,7 +74,7 @@ pub struct Shared {
     registry: Registry,
     /// What flags have opened beside DNS.
     pub sides: Vec<(&'static str, SocketAddr)>,
-    own: Vec<SocketAddr>,
+    pub own: Vec<SocketAddr>,
     turn: AtomicU32,
     /// Unset: everybody is answered, as by CoreDNS in a pod.
     clients: OnceLock<Clients>,
@@ -125,7 +126,7 @@ impl Dns {
             clients: OnceLock::new(),
             ready: ready.subscribe(),
         };
-        Ok(Self { shared: Arc::new(shared), client, options, sockets, side, ready })
+        Ok(Self { shared: Arc::new(shared), client, options, sockets, side, ready, node_metrics_port: None })
     }
 
     /// Answers only these clients.
@@ -133,6 +134,13 @@ impl Dns {
     pub fn restricted_to(self, clients: Clients) -> Self {
         self.shared.clients.get_or_init(|| clients);
         self
+    }
+
+    /// For a server in the host's network. It serves metrics to its DNS clients on this port, unless the Corefile uses that. While the
+    /// user's own DNS is installed, the Corefile is meant for its pods, so no HTTP port is opened.
+    #[must_use]
+    pub fn on_node(self, metrics_port: u16) -> Self {
+        Self { node_metrics_port: Some(metrics_port), ..self }
     }
 
     /// The addresses that are answered on; with the real ports if 0 was asked for.
@@ -164,7 +172,8 @@ impl Dns {
             let handler: http::Handler = Arc::new(move |path: &str| side_answer(&shared, what, path));
             tasks.spawn_critical("dns side server", http::serve(listener, handler));
         }
-        reload::start(&self.shared, &self.client, &self.options, &tasks).await;
+        let node = self.node_metrics_port.map(|metrics_port| reload::OnNode { metrics_port, services: services.clone() });
+        reload::start(&self.shared, &self.client, &self.options, node, &tasks).await;
         // Questions that come before the index is complete wait in the socket: NXDOMAIN would be a lie that clients keep.
         tokio::join!(services.synced(), slices.synced(), namespaces.synced());
         let lanes = match CoreRuntimes::new("dns-lane", &tasks) {
@@ -204,7 +213,8 @@ fn trim_service(service: &mut Service) {
     service.metadata.labels = None;
     service.status = None;
     if let Some(spec) = &mut service.spec {
-        spec.selector = None;
+        // Only its presence matters.
+        spec.selector.iter_mut().for_each(|selector| selector.clear());
     }
 }
 
@@ -272,7 +282,7 @@ pub fn side_answer(shared: &Shared, what: &str, path: &str) -> http::Answer {
         ("health", "/health") => http::text(200, PLAIN, "OK"),
         ("ready", "/ready") if *shared.ready.borrow() => http::text(200, PLAIN, "OK"),
         ("ready", "/ready") => http::text(503, PLAIN, "kubernetes"),
-        ("metrics", "/metrics") => {
+        ("metrics" | reload::CLUSTER_METRICS, "/metrics") => {
             for block in shared.chain.read().blocks() {
                 shared.metrics.set_entries(&block.zone, block.cache.entries());
             }
@@ -411,7 +421,7 @@ struct Pending {
 }
 
 impl Shared {
-    fn allows(&self, from: SocketAddr) -> bool {
+    pub fn allows(&self, from: SocketAddr) -> bool {
         self.clients.get().is_none_or(|clients| clients.allows(from.ip()))
     }
 

@@ -60,15 +60,15 @@ pub fn proxy(settings: &Settings) -> Result<Vec<Value>> {
     Ok(vec![account("kube-proxy"), binding, config_map("kube-system", "kube-proxy", files), set])
 }
 
-/// Cluster DNS under the names of the one that others install.
-pub fn dns(settings: &Settings, replicas: Option<i32>) -> Result<Vec<Value>> {
-    let files = json!({ "kubeconfig.conf": kubeconfig(&format!("https://{}", settings.endpoint()))? });
-    let (volume, mount) = mounted("coredns", DNS_FILES);
+/// The spec of a DNS pod, and the ConfigMap `name` with its kubeconfig for the API server at `endpoint`.
+pub fn dns_pod(name: &str, endpoint: &str, domain: &str) -> Result<(Value, Value)> {
+    let files = json!({ "kubeconfig.conf": kubeconfig(&format!("https://{endpoint}"))? });
+    let (volume, mount) = mounted(name, DNS_FILES);
     let command = [
         "coredns".to_owned(),
         format!("--kubeconfig={DNS_FILES}/kubeconfig.conf"),
         "--dns-listen=$(POD_IPS)".into(),
-        format!("--dns-domain={}", settings.cluster.networking.dns_domain),
+        format!("--dns-domain={domain}"),
         "--dns-health-address=0.0.0.0:8080".into(),
         "--dns-ready-address=0.0.0.0:8181".into(),
         "--dns-metrics-address=0.0.0.0:9153".into(),
@@ -94,6 +94,12 @@ pub fn dns(settings: &Settings, replicas: Option<i32>) -> Result<Vec<Value>> {
         "affinity": { "podAntiAffinity": { "preferredDuringSchedulingIgnoredDuringExecution": [apart] } },
         "tolerations": [{ "key": "CriticalAddonsOnly", "operator": "Exists" }, { "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" }],
     });
+    Ok((spec, config_map("kube-system", name, files)))
+}
+
+/// Cluster DNS under the names of the one that others install.
+pub fn dns(settings: &Settings, replicas: Option<i32>) -> Result<Vec<Value>> {
+    let (spec, files) = dns_pod("coredns", &settings.endpoint(), &settings.cluster.networking.dns_domain)?;
     let labels = json!({ "k8s-app": "kube-dns" });
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "coredns", "namespace": "kube-system", "labels": labels },
@@ -108,14 +114,7 @@ pub fn dns(settings: &Settings, replicas: Option<i32>) -> Result<Vec<Value>> {
         { "apiGroups": ["", "events.k8s.io"], "resources": ["events"], "verbs": ["create", "patch", "update"] },
     ]);
     let binding = cluster_binding("system:coredns", "system:coredns", &[subject("coredns")]);
-    Ok(vec![
-        account("coredns"),
-        cluster_role("system:coredns", &rules),
-        binding,
-        config_map("kube-system", "coredns", files),
-        service(settings)?,
-        deployment,
-    ])
+    Ok(vec![account("coredns"), cluster_role("system:coredns", &rules), binding, files, service(settings)?, deployment])
 }
 
 fn service(settings: &Settings) -> Result<Value> {

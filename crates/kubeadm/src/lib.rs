@@ -40,6 +40,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 
+pub use addons::dns_pod;
 pub use async_trait::async_trait;
 pub use config::types::{BootstrapToken, Span};
 pub use image::{PROGRAM, Program};

@@ -291,8 +291,11 @@ async fn scheduler(options: scheduler::Options, tasks: &Tasks) -> Result<()> {
         // One that waits for its turn is well, too: a kubelet that hears nothing would end it again and again.
         let waiting = Tasks::new();
         if options.secure_port != 0 {
-            let server =
-                serve::Secure { metrics: Arc::new(|| Ok(String::new())), client: client.clone(), certificate: options.certificate.clone() };
+            let server = serve::Secure {
+                metrics: Arc::new(|_| Ok(String::new())),
+                client: client.clone(),
+                certificate: options.certificate.clone(),
+            };
             server.start(SocketAddr::new(options.bind_address, options.secure_port), "kube-scheduler", &waiting).await?;
         }
         lead(&client, options.leader(&identity()), tasks).await;
@@ -304,7 +307,19 @@ async fn scheduler(options: scheduler::Options, tasks: &Tasks) -> Result<()> {
     Ok(())
 }
 
+/// kubeadm's phases may start the kubelet before they write its credentials, and without systemd nothing would restart it.
+async fn wait_for_kubeadm(options: &kubelet::Options) {
+    let is_missing = || [&options.kubeconfig, &options.bootstrap_kubeconfig].into_iter().flatten().all(|path| !path.exists());
+    if std::env::var_os(kubeadm::logs::ROTATE_VARIABLE).is_some() && is_missing() {
+        tracing::info!("waiting for `kubeadm init phase kubeconfig kubelet`");
+        while is_missing() {
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
+    }
+}
+
 async fn kubelet(options: kubelet::Options, tasks: &Tasks) -> Result<()> {
+    wait_for_kubeadm(&options).await;
     kubelet::bootstrap::ensure(&options).await?;
     let kubeconfig = options.kubeconfig.clone().context(NO_KUBECONFIG)?;
     let config = client::config(&kubeconfig).await?;

@@ -20,7 +20,8 @@ pub enum Followed {
 pub enum Change {
     /// Without ports it is gone, or none of ours.
     Service(ObjectKey, Vec<ServicePort>),
-    Slice(ObjectKey, Option<Slice>),
+    /// With the time of the change that caused it, in Unix milliseconds.
+    Slice(ObjectKey, Option<Slice>, Option<i64>),
     /// All that there is of a kind follows, which may happen again: after a watch that was lost.
     Listing(Followed),
     /// That was all: what was not named is gone.
@@ -50,9 +51,16 @@ pub fn start(client: &Client, node: &str, tasks: &Tasks) -> mpsc::UnboundedRecei
     let services = |key, service: Option<&Service>| Change::Service(key, service.map(service_ports).unwrap_or_default());
     tasks.spawn_critical("services", feed(Followed::Services, Api::all(client.clone()), labels, services, sender.clone()));
     let (labels, node) = (format!("!{HEADLESS_LABEL},!{PROXY_NAME_LABEL}"), node.to_owned());
-    let slices = move |key, slice: Option<&EndpointSlice>| Change::Slice(key, slice.and_then(|slice| read_slice(slice, &node)));
+    let slices = move |key, slice: Option<&EndpointSlice>| {
+        Change::Slice(key, slice.and_then(|slice| read_slice(slice, &node)), slice.and_then(trigger_time))
+    };
     tasks.spawn_critical("endpoint slices", feed(Followed::Slices, Api::all(client.clone()), labels, slices, sender));
     receiver
+}
+
+fn trigger_time(slice: &EndpointSlice) -> Option<i64> {
+    let text = slice.metadata.annotations.as_ref()?.get("endpoints.kubernetes.io/last-change-trigger-time")?;
+    Some(text.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_millisecond())
 }
 
 async fn feed<K: Object>(

@@ -23,7 +23,7 @@ use crate::guard::{Guard, GuardOptions};
 use crate::health::{self, CheckServers, Health};
 use crate::iptables;
 use crate::limits::Limits;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Triggers};
 use crate::model::{NodeView, Tracker, node_view, service_networks};
 use crate::options::Config;
 use crate::writer::{self, Writer};
@@ -123,7 +123,8 @@ impl Proxy {
         let limits = Limits::new(&self.config.conntrack);
         let complaints = Complaints::new(&self.client, &self.config.node_name);
         let (tracker, writer) = (Tracker::default(), Writer::default());
-        Syncer { proxy: self, changes, tracker, is_all_new: true, nodes, ranges, checks, complaints, limits, writer, guard }
+        let triggers = Triggers::since(base::clock::unix_ms());
+        Syncer { proxy: self, triggers, changes, tracker, is_all_new: true, nodes, ranges, checks, complaints, limits, writer, guard }
             .run(changed)
             .await;
     }
@@ -170,6 +171,7 @@ struct Syncer {
     limits: Limits,
     writer: Writer,
     guard: Option<Guard>,
+    triggers: Triggers,
 }
 
 impl Syncer {
@@ -180,9 +182,10 @@ impl Syncer {
                 metrics.service_changes.inc();
                 self.tracker.set_service(&key, ports);
             }
-            Change::Slice(key, slice) => {
+            Change::Slice(key, slice, triggered) => {
                 metrics.endpoint_changes.inc();
                 self.tracker.set_slice(&key, slice);
+                self.triggers.changed(key, triggered);
             }
             Change::Listing(kind) => return self.tracker.doubt(kind),
             Change::Listed(kind) => self.tracker.settle(kind),
@@ -268,6 +271,7 @@ impl Syncer {
         self.complaints.tell(taken.into_iter().chain(closed).chain(refused).collect()).await;
         let proxy = &self.proxy;
         proxy.health.updated();
+        self.triggers.programmed(base::clock::unix_ms(), &proxy.metrics);
         proxy.metrics.sync_seconds.observe(started.elapsed().as_secs_f64());
         proxy.metrics.last_sync_seconds.set(base::clock::unix_ms() as f64 / 1000.0);
         proxy.ready.send_if_modified(|ready| !std::mem::replace(ready, true));

@@ -13,6 +13,7 @@ use crate::plugins::topology_placement;
 use crate::profile::Profile;
 use crate::score_cache::NodeScores;
 use crate::state::{Cache, NodeInfo, PodInfo};
+use crate::timings::Point;
 
 /// Below this many nodes every node is looked at; above, a share of them (schedule_one.go, numFeasibleNodesToFind).
 const MIN_FEASIBLE_NODES: usize = 100;
@@ -34,19 +35,27 @@ pub fn decide(
     chance: &mut Chance<'_>,
     advice: Option<&Advice>,
 ) -> Result<String, NoFit> {
-    let mut attempt = Attempt::new(profile, cluster, pod, chance)?;
+    let (timings, started) = (&profile.timings, base::clock::monotonic());
+    let attempt = Attempt::new(profile, cluster, pod, chance);
+    let started = timings.record(Point::PreFilter, attempt.is_ok(), started);
+    let mut attempt = attempt?;
     attempt.asked.extend(advice.map(|advice| Asked { plugin: EXTENDER, filter: Box::new(advice), refused: Vec::new() }));
     let feasible = attempt.feasible();
-    attempt.check_errors()?;
+    let filtered = attempt.check_errors();
+    let started = timings.record(Point::Filter, filtered.is_ok(), started);
+    filtered?;
     if feasible.is_empty() {
         let no_fit = attempt.no_fit();
+        timings.record(Point::PostFilter, !no_fit.rooms.is_empty(), started);
         attempt.remember(&feasible);
         return Err(no_fit);
     }
     let extra: Option<Vec<i64>> =
         advice.map(|advice| feasible.iter().map(|place| advice.score(&attempt.cluster.at(*place).name)).collect());
     let node = attempt.best(&feasible, extra.as_deref().unwrap_or_default());
+    let started = timings.record(Point::Score, true, started);
     let claimed = attempt.claim(node);
+    timings.record(Point::Reserve, claimed.is_ok(), started);
     attempt.remember(&feasible);
     claimed
 }

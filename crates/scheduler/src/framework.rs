@@ -177,6 +177,22 @@ pub enum ClusterEvent<'a> {
     VolumesChanged,
 }
 
+impl ClusterEvent<'_> {
+    /// The `event` label of `scheduler_queue_incoming_pods_total`.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::NodeAdded(_) => "NodeAdd",
+            Self::NodeUpdated { .. } => "NodeUpdate",
+            Self::NodeGone(_) => "NodeDelete",
+            Self::PodLeft(_) => "AssignedPodDelete",
+            Self::PodPlaced(_) => "AssignedPodAdd",
+            Self::PodChanged(_) => "AssignedPodUpdate",
+            Self::ClaimChanged(_) => "PersistentVolumeClaimUpdate",
+            Self::VolumesChanged => "PersistentVolumeUpdate",
+        }
+    }
+}
+
 /// Kinds of events, as a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Events(u8);

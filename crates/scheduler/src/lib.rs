@@ -18,6 +18,7 @@ pub mod no_fit;
 mod outcome;
 pub mod placer;
 pub mod plugins;
+mod pod_resources;
 mod prebind;
 pub mod preemption;
 pub mod profile;
@@ -25,6 +26,7 @@ mod scheduler;
 pub mod score_cache;
 mod server;
 pub mod state;
+pub mod timings;
 mod waiting;
 
 pub use config::Options;

@@ -26,7 +26,7 @@ use crate::waiting::Waiting;
 
 /// What stays the same for as long as the scheduler runs.
 pub struct Rules {
-    profiles: Vec<Profile>,
+    pub(crate) profiles: Vec<Profile>,
     /// What pods wait for that a plugin rejected, by its name.
     waits_for: Vec<(&'static str, Events)>,
 }
@@ -232,7 +232,7 @@ impl Placer {
         }
         let rules = &self.rules;
         let plugins: Vec<&'static str> = rules.waits_for.iter().filter(|(_, events)| events.have(event)).map(|(name, _)| *name).collect();
-        let woken = self.queue.wake(clock::monotonic(), &plugins, |pod, name| {
+        let woken = self.queue.wake(clock::monotonic(), event.label(), &plugins, |pod, name| {
             if name == EXTENDER {
                 return true;
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::framework::Plugin;
+use crate::timings::Timings;
 
 pub struct Profile {
     pub scheduler_name: String,
@@ -12,6 +13,7 @@ pub struct Profile {
     pub percentage_of_nodes_to_score: usize,
     /// How long the volumes of a pod may take.
     pub volume_timeout: Duration,
+    pub timings: Timings,
 }
 
 /// For each point the plugins, by their place in the profile.

@@ -1,6 +1,6 @@
 //! The scheduler at work: events of the API change the state, a loop takes the next pod and decides, outcomes are written by tasks of their own.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use api::core::v1::{Node, Pod};
@@ -8,7 +8,7 @@ use api::features::Features;
 use base::Tasks;
 use base::clock;
 use client::known::KnownPod;
-use client::{Client, Common, Delta, Informers, Recorder};
+use client::{Client, Common, Delta, Informer, Informers, Recorder};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -20,6 +20,7 @@ use crate::profile::Profile;
 use crate::server::{self, Metrics};
 use crate::state::PodInfo;
 use crate::state::queue::QueuedPod;
+use crate::timings::Point;
 use crate::{follow, prebind};
 
 /// How many bindings and reports may be on their way at once.
@@ -46,7 +47,9 @@ pub struct Scheduler {
 pub(crate) struct Shared {
     /// Locked for moments only.
     pub state: Mutex<Placer>,
-    rules: Arc<Rules>,
+    pub rules: Arc<Rules>,
+    /// Weak, because the informer's handlers hold this struct.
+    pub pods: OnceLock<Weak<Informer<KnownPod>>>,
     pub extenders: Vec<Extender>,
     pub wake: Arc<Notify>,
     writes: Arc<Semaphore>,
@@ -78,6 +81,7 @@ impl Scheduler {
             outcomes: Outcomes::new(client.clone(), recorder),
             client,
             metrics: Metrics::default(),
+            pods: OnceLock::new(),
             changes: watch::Sender::new(0),
         };
         Ok(Self { shared: Arc::new(shared), options, features, common: None })
@@ -109,7 +113,8 @@ impl Scheduler {
         } else if let Some(common) = &self.common {
             common.lend(&informers);
         }
-        let pods = informers.of::<KnownPod>();
+        let pods = Arc::new(informers.of::<KnownPod>());
+        self.shared.pods.get_or_init(|| Arc::downgrade(&pods));
         let nodes = informers.of::<Node>();
         // First, so that the first pods find their claims.
         let volumes = prebind::follow(&self.shared, &informers).await;
@@ -231,13 +236,18 @@ impl Shared {
     }
 
     async fn prepare_and_bind(&self, pod: &PodInfo, node: &str) -> Result<(), outcome::BindError> {
-        if waits_for_claims(pod) {
-            self.prepare_claims(pod, node).await?;
-        }
-        match self.interested(pod).into_iter().find(|extender| extender.binds()) {
-            Some(extender) => extender.bind(pod, node).await.map_err(outcome::BindError::Failed)?,
-            None => self.outcomes.bind(pod, node).await?,
-        }
+        let record =
+            |point, is_success, started| self.profile(pod).map_or(started, |profile| profile.timings.record(point, is_success, started));
+        let started = clock::monotonic();
+        let prepared = if waits_for_claims(pod) { self.prepare_claims(pod, node).await } else { Ok(()) };
+        let started = record(Point::PreBind, prepared.is_ok(), started);
+        prepared?;
+        let bound = match self.interested(pod).into_iter().find(|extender| extender.binds()) {
+            Some(extender) => extender.bind(pod, node).await.map_err(outcome::BindError::Failed),
+            None => self.outcomes.bind(pod, node).await,
+        };
+        record(Point::Bind, bound.is_ok(), started);
+        bound?;
         let alone = self.state.lock().group_of(pod).is_none();
         self.outcomes.bound(pod, node, alone);
         Ok(())

@@ -1,16 +1,17 @@
 //! The scheduler's metrics under upstream's names, and where they are served.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::Tasks;
+use base::{Tasks, scrape};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use serve::secure::Page;
 
 use crate::config::Options;
 use crate::placer::Placer;
@@ -108,6 +109,11 @@ impl Metrics {
             pending.get_or_create(&QueueName { queue }).set(count as i64);
         }
         registry.register("pending_pods", "Pending pods, by queue", pending);
+        let incoming: Family<[(&'static str, &'static str); 2], Counter> = Family::default();
+        for (&(event, queue), count) in &state.queue.incoming {
+            incoming.get_or_create(&[("event", event), ("queue", queue)]).inc_by(*count);
+        }
+        registry.register("queue_incoming_pods", "Pods added to a queue, by event", incoming);
         let rejected: Family<Rejected, Gauge> = Family::default();
         for (plugin, profile) in state.queue.rejected() {
             rejected.get_or_create(&Rejected { plugin, profile: profile.to_owned() }).inc();
@@ -125,7 +131,18 @@ impl Metrics {
 }
 
 pub(crate) fn metrics(shared: Arc<Shared>) -> serve::secure::Metrics {
-    Arc::new(move || shared.metrics.encode(&shared.state.lock()))
+    Arc::new(move |page| {
+        if page == Page::PodResources {
+            let pods = shared.pods.get().and_then(Weak::upgrade).map(|pods| pods.list());
+            return Ok(crate::pod_resources::text(&pods.unwrap_or_default()));
+        }
+        let mut text = shared.metrics.encode(&shared.state.lock())?;
+        let name = "scheduler_framework_extension_point_duration_seconds";
+        let mut points = scrape::Family::new(name, scrape::Kind::HISTOGRAM, "Time in all plugins of an extension point");
+        shared.rules.profiles.iter().for_each(|profile| profile.timings.add_to(&mut points, &profile.scheduler_name));
+        points.write(&mut text);
+        Ok(text)
+    })
 }
 
 /// Serves until the tasks stop.

@@ -33,10 +33,7 @@ pub fn not_found() -> Answer {
 pub fn metrics(registry: &Registry) -> Answer {
     let mut encoded = String::new();
     match prometheus_client::encoding::text::encode(&mut encoded, registry) {
-        Ok(()) => {
-            let page = base::scrape::plain(&encoded) + &client::metrics::text() + &base::process::text();
-            text(200, base::scrape::CONTENT_TYPE, page)
-        }
+        Ok(()) => text(200, base::scrape::CONTENT_TYPE, crate::page(&encoded)),
         Err(error) => text(500, PLAIN, error.to_string()),
     }
 }
@@ -47,12 +44,23 @@ pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// Serves until dropped.
 pub fn serve(listener: TcpListener, handler: Handler) -> base::Boxed<'static, ()> {
-    Box::pin(accept(listener, handler))
+    serve_to(listener, handler, Box::new(|_| true))
 }
 
-async fn accept(listener: TcpListener, handler: Handler) {
+/// Whether a client's address is allowed.
+pub type Filter = Box<dyn Fn(SocketAddr) -> bool + Send + Sync>;
+
+/// Like [`serve`], but disconnects other clients.
+pub fn serve_to(listener: TcpListener, handler: Handler, allows: Filter) -> base::Boxed<'static, ()> {
+    Box::pin(accept(listener, handler, allows))
+}
+
+async fn accept(listener: TcpListener, handler: Handler, allows: Filter) {
     loop {
-        let (stream, _, connection) = connections::Pool::shared().accept(&listener).await;
+        let (stream, from, connection) = connections::Pool::shared().accept(&listener).await;
+        if !allows(from) {
+            continue;
+        }
         let (handler, requests) = (handler.clone(), connection.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let _active = requests.activate();

@@ -7,18 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
-use api::authorization::v1::{NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
+use api::authentication::v1::UserInfo;
 use base::Tasks;
 use base::scrape::{Family, Kind};
 use bytes::Bytes;
-use client::{Api, Client};
+use client::Client;
 use connections::{Connection, Pool};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kube::api::PostParams;
 use pki::tls::ClientAuth;
 use prometheus_client::registry::Registry;
 use rustls::pki_types::CertificateDer;
@@ -26,6 +24,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
+use crate::delegated;
 use crate::flags::CertificateFiles;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,13 +37,24 @@ pub enum ServeError {
     Listen { address: SocketAddr, cause: std::io::Error },
 }
 
-/// Makes the text of `/metrics`.
-pub type Metrics = Arc<dyn Fn() -> Result<String, std::fmt::Error> + Send + Sync>;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Page {
+    /// `/metrics`.
+    Component,
+    /// `/metrics/resources`, which is empty except on the leading scheduler.
+    PodResources,
+}
+
+/// Makes the text of a page.
+pub type Metrics = Arc<dyn Fn(Page) -> Result<String, std::fmt::Error> + Send + Sync>;
 
 pub fn metrics_of(registry: Registry) -> Metrics {
-    Arc::new(move || {
+    Arc::new(move |page| {
         let mut encoded = String::new();
-        prometheus_client::encoding::text::encode(&mut encoded, &registry).map(|()| encoded)
+        if page == Page::Component {
+            prometheus_client::encoding::text::encode(&mut encoded, &registry)?;
+        }
+        Ok(encoded)
     })
 }
 
@@ -105,10 +115,7 @@ impl Secure {
             let (server, chain, active) = (self.clone(), chain.clone(), connection.activate());
             async move {
                 let _active = active;
-                let token = request
-                    .headers()
-                    .get(header::AUTHORIZATION)
-                    .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer ").map(str::to_owned));
+                let token = delegated::bearer_token(request.headers());
                 Ok::<_, Infallible>(server.answer(request.uri().path(), &chain, token).await)
             }
         });
@@ -120,55 +127,30 @@ impl Secure {
     }
 
     async fn answer(&self, path: &str, chain: &[CertificateDer<'_>], token: Option<String>) -> Response<Full<Bytes>> {
-        match path {
-            "/healthz" | "/livez" | "/readyz" => text(StatusCode::OK, "ok"),
-            "/metrics" | "/metrics/slis" => match self.authorize(path, chain, token).await {
-                Ok(StatusCode::OK) if path != "/metrics" => {
-                    let ping = [("name", "ping"), ("type", "healthz")];
-                    text(StatusCode::OK, Family::single("kubernetes_healthcheck", Kind::GAUGE, "1 for checks that pass", &ping, 1.0))
-                }
-                Ok(StatusCode::OK) => match (self.metrics)() {
-                    Ok(encoded) => text(StatusCode::OK, base::scrape::plain(&encoded) + &client::metrics::text() + &base::process::text()),
-                    Err(_) => text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics"),
-                },
-                Ok(status) => text(status, status.canonical_reason().unwrap_or_default()),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot authorize a metrics request");
-                    text(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
-                }
-            },
-            _ => text(StatusCode::NOT_FOUND, "404 page not found"),
-        }
-    }
-
-    /// Authentication and authorization are the API server's (delegated, as upstream's).
-    async fn authorize(&self, path: &str, chain: &[CertificateDer<'_>], token: Option<String>) -> Result<StatusCode, kube::Error> {
-        if token.is_none() && chain.is_empty() {
-            return Ok(StatusCode::FORBIDDEN);
-        }
-        let Some(user) = self.authenticate(chain, token).await? else { return Ok(StatusCode::UNAUTHORIZED) };
-        let attributes = NonResourceAttributes { path: Some(path.to_owned()), verb: Some("get".into()) };
-        let spec = SubjectAccessReviewSpec {
-            user: user.username,
-            groups: user.groups,
-            uid: user.uid,
-            extra: user.extra,
-            non_resource_attributes: Some(attributes),
-            ..SubjectAccessReviewSpec::default()
+        let status = match path {
+            "/healthz" | "/livez" | "/readyz" => return text(StatusCode::OK, "ok"),
+            "/metrics" | "/metrics/slis" | "/metrics/resources" => self.authorize(path, chain, token).await,
+            _ => return text(StatusCode::NOT_FOUND, "404 page not found"),
         };
-        let access = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
-        let access = Api::<SubjectAccessReview>::all(self.client.clone()).create(&PostParams::default(), &access).await?;
-        Ok(if access.status.is_some_and(|status| status.allowed) { StatusCode::OK } else { StatusCode::FORBIDDEN })
+        let page = match path {
+            _ if status != StatusCode::OK => return text(status, status.canonical_reason().unwrap_or_default()),
+            "/metrics" => (self.metrics)(Page::Component).map(|encoded| crate::page(&encoded)),
+            "/metrics/resources" => (self.metrics)(Page::PodResources),
+            _ => {
+                let ping = [("name", "ping"), ("type", "healthz")];
+                Ok(Family::single("kubernetes_healthcheck", Kind::GAUGE, "1 for checks that pass", &ping, 1.0))
+            }
+        };
+        page.map_or_else(|_| text(StatusCode::INTERNAL_SERVER_ERROR, "metrics are unavailable; see the log"), |page| text(status, page))
     }
 
-    async fn authenticate(&self, chain: &[CertificateDer<'_>], token: Option<String>) -> Result<Option<UserInfo>, kube::Error> {
-        if let Some(user) = self.certificate_user(chain) {
-            return Ok(Some(user));
+    async fn authorize(&self, path: &str, chain: &[CertificateDer<'_>], token: Option<String>) -> StatusCode {
+        match (self.certificate_user(chain), token) {
+            (Some(user), _) => delegated::check_user(&self.client, user, path).await,
+            (None, Some(token)) => delegated::check_token(&self.client, token, path).await,
+            (None, None) if chain.is_empty() => StatusCode::FORBIDDEN,
+            (None, None) => StatusCode::UNAUTHORIZED,
         }
-        let Some(token) = token else { return Ok(None) };
-        let review = TokenReview { spec: TokenReviewSpec { token, ..TokenReviewSpec::default() }, ..TokenReview::default() };
-        let review = Api::<TokenReview>::all(self.client.clone()).create(&PostParams::default(), &review).await?;
-        Ok(review.status.filter(|status| status.authenticated == Some(true)).and_then(|status| status.user))
     }
 
     /// Reads the bundle for each request, so that a rotated CA applies at once.
@@ -201,7 +183,7 @@ mod tests {
         let review = |ok: bool| json!({"spec": {}, "status": {"authenticated": ok, "user": {"username": "prometheus"}}}).to_string();
         let access = |ok: bool| json!({"spec": {}, "status": {"allowed": ok}}).to_string();
         let script = Script::new([review(false), review(true), access(false), review(true), access(true), review(true), access(true)]);
-        let server = Secure { metrics: Arc::new(|| Ok(String::new())), client: script.client(), certificate: CertificateFiles::default() };
+        let server = Secure { metrics: Arc::new(|_| Ok(String::new())), client: script.client(), certificate: CertificateFiles::default() };
         let mut codes = vec![
             server.answer("/healthz", &[], None).await.status().as_u16(),
             server.answer("/metrics", &[], None).await.status().as_u16(),
@@ -217,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn serves_over_tls() {
         let (script, tasks) = (Script::new([]), Tasks::new());
-        let server = Secure { metrics: Arc::new(|| Ok(String::new())), client: script.client(), certificate: CertificateFiles::default() };
+        let server = Secure { metrics: Arc::new(|_| Ok(String::new())), client: script.client(), certificate: CertificateFiles::default() };
         let address = server.start(([127, 0, 0, 1], 0).into(), "test", &tasks).await.expect("it listens");
         assert_ne!(address.port(), 0);
         let stream = TcpStream::connect(address).await.expect("it takes connections");

@@ -260,7 +260,7 @@ impl Metrics {
     pub fn text(&self) -> Result<String, std::fmt::Error> {
         let mut out = String::new();
         prometheus_client::encoding::text::encode(&mut out, &self.registry.read())?;
-        Ok(base::scrape::plain(&out) + &base::process::text())
+        Ok(base::scrape::plain(&out) + &client::metrics::text() + &base::process::text())
     }
 }
 

@@ -59,6 +59,8 @@ impl Collector for Scrape {
             ([("name", name.to_owned()), ("stage", stage)], usize::from(is_on))
         });
         gauge(encoder, "kubernetes_feature_enabled", "Features by their stage", features)?;
+        let tasks = tokio::runtime::Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks());
+        encoder.encode_descriptor("go_goroutines", "Live async tasks", None, MetricType::Gauge)?.encode_gauge(&(tasks as u64))?;
         let build = [("major", "1"), ("minor", "36"), ("git_version", GIT_VERSION), ("compiler", "rustc")];
         gauge(encoder, "kubernetes_build_info", "Build information", [(build, 1)])
     }

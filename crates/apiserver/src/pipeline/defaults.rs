@@ -24,10 +24,24 @@ use super::write::{self, Ownership, Put};
 use super::{body, by_verb, convert, create, get, limits, ownership, text, update};
 use crate::admission::{Draft, Operation};
 use crate::cache::{Entry, store_error};
+use crate::effects::Effects;
 use crate::transport::body::Body;
 
 /// The field manager that creates defaults.
 const SUPPLIER: &str = "oxikube";
+/// The field manager of the API server's own objects.
+const API_SERVER: &str = "kube-apiserver";
+/// Objects of built-in add-ons that the manifests of CoreDNS, metrics-server and kube-prometheus contain too: group, kind and name.
+const OF_ADD_ONS: [(&str, &str, &str); 8] = [
+    ("", "Service", "kube-dns"),
+    ("", "ServiceAccount", "coredns"),
+    ("rbac.authorization.k8s.io", "ClusterRole", "system:coredns"),
+    ("rbac.authorization.k8s.io", "ClusterRoleBinding", "system:coredns"),
+    ("rbac.authorization.k8s.io", "ClusterRole", "system:aggregated-metrics-reader"),
+    ("apiregistration.k8s.io", "APIService", "v1beta1.metrics.k8s.io"),
+    ("", "Service", "kube-controller-manager-prometheus-discovery"),
+    ("", "Service", "kube-scheduler-prometheus-discovery"),
+];
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// A controller may write the default's status meanwhile.
 const ATTEMPTS: usize = 5;
@@ -42,15 +56,26 @@ fn is_class(call: &Call) -> bool {
     )
 }
 
+/// The names in `OF_ADD_ONS` of the call's kind and namespace.
+fn add_on_names(call: &Call) -> impl Iterator<Item = &'static str> {
+    let (info, is_system) = (call.info(), call.namespace().is_none_or(|namespace| namespace == "kube-system"));
+    OF_ADD_ONS.iter().filter(move |(group, kind, _)| is_system && (*group, *kind) == (info.group, info.kind)).map(|(.., name)| *name)
+}
+
 /// Whether the call may concern a default. The supplier's own creates, at each start, replace nothing.
 pub fn is_candidate(call: &Call) -> bool {
     let is_definition = call.info().group == "apiextensions.k8s.io";
     let is_settings = (call.info().group, call.info().resource, call.namespace()) == ("", "configmaps", Some("kube-system"));
-    (is_class(call) || is_definition || is_settings) && call.field_manager() != SUPPLIER
+    (is_class(call) || is_definition || is_settings || add_on_names(call).next().is_some())
+        && !matches!(call.field_manager().as_str(), SUPPLIER | API_SERVER)
 }
 
-/// Created by the supplier, and not edited since. What oxikube applies instead of creating, it keeps managing.
-fn is_default(json: &[u8]) -> bool {
+/// Created by the supplier, and not edited since. Outside `OF_ADD_ONS`, oxikube keeps managing what it applies instead of creating.
+fn is_default(call: &Call, json: &[u8]) -> bool {
+    let is_supplied = |entry: &Value| match add_on_names(call).next() {
+        Some(_) => add_on_names(call).any(|name| name == call.name()) && (entry["manager"] == SUPPLIER || entry["manager"] == API_SERVER),
+        None => entry["manager"] == SUPPLIER && entry["operation"] == "Update",
+    };
     let object: Value = serde_json::from_slice(json).unwrap_or_default();
     let meta = &object["metadata"];
     let mut writers = meta["managedFields"].as_array().into_iter().flatten().filter(|entry| entry["subresource"] != "status").peekable();
@@ -59,11 +84,11 @@ fn is_default(json: &[u8]) -> bool {
         && meta["deletionTimestamp"].is_null()
         && meta["finalizers"].is_null()
         && writers.peek().is_some()
-        && writers.all(|entry| entry["manager"] == SUPPLIER && entry["operation"] == "Update")
+        && writers.all(is_supplied)
 }
 
 async fn find(call: &Call) -> Result<Option<Entry>, StatusError> {
-    Ok(get::read(call, call.name()).await?.filter(|entry| is_default(&entry.value())))
+    Ok(get::read(call, call.name()).await?.filter(|entry| is_default(call, &entry.value())))
 }
 
 /// Immutable fields change, which otherwise takes `delete` and `create`. The UID stays, which otherwise takes `update`.
@@ -74,11 +99,15 @@ async fn authorize(call: &Call) -> Result<(), StatusError> {
     Ok(())
 }
 
-/// Helm reads each object of a chart before it writes any, and stops if one exists. CRDs stay visible, because charts look them up.
+/// Helm reads each object of a chart before it writes any, and stops if one exists. CRDs and DNS objects stay visible, because charts look them up.
 async fn is_hidden(call: &Call) -> bool {
     let agent = call.headers.get(http::header::USER_AGENT).and_then(|value| value.to_str().ok()?.split('/').next());
     let is_helm = agent.is_some_and(|product| product.split(['-', '_']).any(|word| word.eq_ignore_ascii_case("helm")));
-    is_helm && is_class(call) && !call.name().is_empty() && matches!(find(call).await, Ok(Some(_))) && authorize(call).await.is_ok()
+    is_helm
+        && (is_class(call) || call.info().group == "apiregistration.k8s.io")
+        && !call.name().is_empty()
+        && matches!(find(call).await, Ok(Some(_)))
+        && authorize(call).await.is_ok()
 }
 
 pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
@@ -112,7 +141,8 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
 
 fn is_obstructed(call: &Call, error: &StatusError) -> bool {
     match call.verb {
-        "create" => error.is(Reason::AlreadyExists),
+        // A Service fails earlier, on its cluster IP.
+        "create" => error.is(Reason::AlreadyExists) || (Effects::concern(call.info()) && error.is(Reason::Invalid)),
         "update" | "patch" => error.is(Reason::Invalid) || error.is(Reason::Conflict),
         _ => false,
     }
@@ -178,8 +208,14 @@ async fn swap(call: &Call, default: &Entry, object: Box<dyn Object>, ownership: 
     update::check_place(call, meta)?;
     write::keep_owned(meta, old.meta());
     (meta.resource_version, meta.generation) = (None, meta.generation.map(|generation| generation + 1));
-    // Not committed, because the number of objects under a quota stays the same.
-    let passed = stages::check(call, Step::new(Operation::Create, name, dry_run), &mut new, None).await?;
+    // A create is not committed, because the number of objects under a quota stays the same.
+    let passed = if Effects::concern(call.info()) {
+        // A Service keeps its cluster IP, so its replacement must also be a valid update.
+        stages::admit(call, Step::new(Operation::Create, name, dry_run), Some(&mut new.clone()), None).await?;
+        stages::check(call, Step::new(Operation::Update, name, dry_run), &mut new, Some(&old)).await?
+    } else {
+        stages::check(call, Step::new(Operation::Create, name, dry_run), &mut new, None).await?
+    };
     keep_custom_resources(call, &mut new, &old).await?;
     let value = write::encode(call, new.object(), new.owners()).await?;
     limits::check_readable(&value, Bytes::new)?;
@@ -187,6 +223,9 @@ async fn swap(call: &Call, default: &Entry, object: Box<dyn Object>, ownership: 
         return write::unwritten(call, name, value, default.revision).map(Some);
     }
     let Put::Stored(entry) = write::put(call, name, value, default.revision, &passed.claims()).await? else { return Ok(None) };
+    if Effects::concern(call.info()) {
+        passed.commit();
+    }
     call.record.annotate("oxikube.io/replaced-default", "true");
     Ok(Some(entry))
 }

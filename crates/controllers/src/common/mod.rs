@@ -1,6 +1,7 @@
 //! What several controllers share about pods, owners and templates. Pure, except for `batch`, `children`, `doomed`, `history` and `status`.
 
 pub mod batch;
+pub mod built_in;
 pub mod children;
 pub mod discovery;
 pub mod eviction_deadlines;

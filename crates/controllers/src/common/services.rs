@@ -5,7 +5,7 @@ use api::core::v1::{ObjectReference, Service, ServicePort};
 use api::selector::Selector;
 use client::known::KnownPod;
 
-use super::pods;
+use super::{built_in, pods};
 
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
 
@@ -14,6 +14,10 @@ pub fn selector(service: &Service) -> Option<Selector> {
     let spec = service.spec.as_ref()?;
     if spec.type_.as_deref() == Some("ExternalName") {
         return None;
+    }
+    if built_in::is_default_dns(service) {
+        let (key, value) = built_in::Component::Dns.label();
+        return Some(Selector::from_map(&std::collections::BTreeMap::from([(key.to_owned(), value.to_owned())])));
     }
     spec.selector.as_ref().map(Selector::from_map)
 }
@@ -28,6 +32,14 @@ pub fn publishes_not_ready(service: &Service) -> bool {
 
 /// The number behind a Service's target port; a name is looked up in the pod's containers (`FindPort` in pkg/api/v1/pod).
 pub fn target_port(pod: &KnownPod, port: &ServicePort) -> Option<i32> {
+    let number = container_port(pod, port)?;
+    if !built_in::is_stand_in(pod) {
+        return Some(number);
+    }
+    pod.spec.as_ref()?.containers.first()?.ports.iter().flatten().find(|port| port.container_port == number)?.host_port
+}
+
+fn container_port(pod: &KnownPod, port: &ServicePort) -> Option<i32> {
     let name = match port.target_port.as_ref() {
         None | Some(IntOrString::Int(0)) => return Some(port.port),
         Some(IntOrString::Int(number)) => return Some(*number),
@@ -67,14 +79,14 @@ pub fn hostname(service: &Service, pod: &KnownPod) -> Option<String> {
     spec.hostname.clone().filter(|name| same && !name.is_empty())
 }
 
-pub fn target_ref(pod: &KnownPod) -> ObjectReference {
-    ObjectReference {
+pub fn target_ref(pod: &KnownPod) -> Option<ObjectReference> {
+    (!built_in::is_stand_in(pod)).then(|| ObjectReference {
         kind: Some("Pod".into()),
         namespace: pod.metadata.namespace.clone(),
         name: pod.metadata.name.clone(),
         uid: pod.metadata.uid.clone(),
         ..ObjectReference::default()
-    }
+    })
 }
 
 /// When the newest cause of a change happened, for the annotation `endpoints.kubernetes.io/last-change-trigger-time`.

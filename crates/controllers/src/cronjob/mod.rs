@@ -18,6 +18,7 @@ use crate::common::status;
 use crate::context::Context;
 use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Next, Result, is_namespace_terminating, text};
+use crate::metrics::Metrics;
 
 const SERVICE_ACCOUNT: &str = "cronjob-controller";
 
@@ -26,6 +27,7 @@ pub struct CronJobController {
     jobs: Informer<Job>,
     client: Client,
     recorder: Recorder,
+    metrics: Metrics,
     /// Writes to Jobs, and to the CronJob's own status.
     written: Expectations,
     own: Expectations,
@@ -40,6 +42,7 @@ impl CronJobController {
             jobs,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
+            metrics: context.metrics.clone(),
             written: Expectations::default(),
             own: Expectations::default(),
         }
@@ -74,6 +77,7 @@ impl CronJobController {
         let job = match self.api(key).create(&PostParams::default(), &wanted).await {
             Ok(job) => {
                 self.written.changed(key, &job);
+                self.metrics.cron_skew_seconds.observe(base::clock::now().duration_since(at).as_secs_f64());
                 let note = format!("Created job {}", job.metadata.name.as_deref().unwrap_or_default());
                 self.tell(cron, EventType::Normal, "SuccessfulCreate", note);
                 job

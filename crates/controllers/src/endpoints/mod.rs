@@ -8,14 +8,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::core::v1::{Endpoints, Service};
+use api::core::v1::{Endpoints, Node, Service};
 use client::known::KnownPod;
 use client::meta::revision_of;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use parking_lot::Mutex;
 
-use crate::common::services;
+use crate::common::{built_in, services};
 use crate::context::Context;
 use crate::endpointslice::watch_pods;
 use crate::expectations::Expectations;
@@ -28,6 +28,7 @@ const CATCH_UP: Duration = Duration::from_millis(100);
 pub struct EndpointsController {
     services: Informer<Service>,
     pods: Informer<KnownPod>,
+    nodes: Informer<Node>,
     endpoints: Informer<Endpoints>,
     client: Client,
     recorder: Recorder,
@@ -41,6 +42,7 @@ impl EndpointsController {
         Self {
             services: context.informer(),
             pods: context.informer(),
+            nodes: context.informer(),
             endpoints: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
@@ -99,11 +101,13 @@ impl Controller for EndpointsController {
             }
         });
         watch_pods(&self.pods, &self.services, queue);
+        built_in::watch(&self.nodes, &self.services, queue);
     }
 
     async fn synced(&self) {
         self.services.synced().await;
         self.pods.synced().await;
+        self.nodes.synced().await;
         self.endpoints.synced().await;
     }
 
@@ -129,6 +133,7 @@ impl Controller for EndpointsController {
         let Some(selector) = services::selector(&service) else { return Ok(Next::Done) };
         let pods: Vec<_> =
             self.pods.list_in(&key.namespace).into_iter().filter(|pod| selector.matches_opt(pod.metadata.labels.as_ref())).collect();
+        let pods = built_in::extend(pods, &service, &self.nodes);
         let Some(new) = plan::plan(&service, &pods, current.as_deref()) else { return Ok(Next::by_size(pods.len())) };
         let written = match current {
             None => api.create(&PostParams::default(), &new).await,

@@ -78,7 +78,7 @@ fn subsets(service: &Service, pods: &[Arc<KnownPod>]) -> Vec<EndpointSubset> {
             ip,
             hostname: services::hostname(service, pod),
             node_name: pod.node_name().map(str::to_owned),
-            target_ref: Some(services::target_ref(pod)),
+            target_ref: services::target_ref(pod),
         };
         let ready = publish || pods::is_ready(pod);
         let list = if ready { &mut group.addresses } else { &mut group.not_ready_addresses };

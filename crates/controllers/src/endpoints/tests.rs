@@ -21,6 +21,7 @@ async fn methods(events: &[String], script: &Script) -> Vec<String> {
     let controller = EndpointsController {
         services: cache(events),
         pods: cache(&[]),
+        nodes: cache(&[]),
         endpoints: cache(&[]),
         client: script.client(),
         recorder: Recorder::new(Script::new([]).client(), SERVICE_ACCOUNT, ""),

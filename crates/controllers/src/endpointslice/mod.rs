@@ -15,7 +15,7 @@ use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
 
 use self::plan::{MANAGED_BY, MANAGER, SERVICE_NAME, Snapshot};
-use crate::common::{pods, services};
+use crate::common::{built_in, pods, services};
 use crate::context::Context;
 use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result};
@@ -55,9 +55,10 @@ impl EndpointSliceController {
     }
 
     fn snapshot(&self, key: &ObjectKey, service: Arc<Service>) -> Option<Snapshot> {
-        let selector = services::selector(&service)?;
+        let selector = services::selector(&service).filter(|_| !built_in::is_default_dns(&service))?;
         let pods: Vec<_> =
             self.pods.list_in(&key.namespace).into_iter().filter(|pod| selector.matches_opt(pod.metadata.labels.as_ref())).collect();
+        let pods = built_in::extend(pods, &service, &self.nodes);
         let names = pods.iter().filter_map(|pod| pod.node_name());
         let nodes: HashMap<String, Arc<Node>> = names.filter_map(|name| Some((name.to_owned(), self.nodes.get(None, name)?))).collect();
         let slices = self.slices.by_index(BY_SERVICE, &key.to_string());
@@ -142,6 +143,7 @@ impl Controller for EndpointSliceController {
             [delta.old(), delta.current()].into_iter().flatten().filter_map(|slice| service_of(slice)).for_each(|key| slices.add(key))
         });
         watch_pods(&self.pods, &self.services, queue);
+        built_in::watch(&self.nodes, &self.services, queue);
         let (services, queue) = (self.services.clone(), queue.clone());
         self.nodes.on_change(move |delta| {
             let zoned = services.by_index(ZONED, ZONED);

@@ -188,7 +188,7 @@ fn endpoint(snapshot: &Snapshot, pod: &KnownPod, addresses: Vec<String>) -> Endp
         hints: hints(&snapshot.service, ready, zone.as_deref(), node_name.as_deref()).filter(|_| snapshot.zones.is_none()),
         hostname: services::hostname(&snapshot.service, pod),
         node_name,
-        target_ref: Some(services::target_ref(pod)),
+        target_ref: services::target_ref(pod),
         zone,
         deprecated_topology: None,
     }

@@ -3,6 +3,7 @@
 mod failures;
 mod group;
 mod indexes;
+mod metrics;
 mod plan;
 mod pod;
 #[cfg(test)]
@@ -37,6 +38,7 @@ use crate::common::owners::{self, Claim};
 use crate::context::Context;
 use crate::expectations::{Expectations, LOOK_AGAIN};
 use crate::frame::{Controller, Error, Next, Result, is_namespace_terminating, text};
+use crate::metrics::Metrics;
 
 pub use self::view::{finished, is_finished};
 
@@ -64,6 +66,7 @@ pub struct JobController {
     pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
+    metrics: Metrics,
     /// Writes to pods, and to the job's own status.
     written: Expectations,
     own: Expectations,
@@ -83,6 +86,7 @@ impl JobController {
             pods,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
+            metrics: context.metrics.clone(),
             written: Expectations::default(),
             own: Expectations::default(),
             backoffs: Mutex::default(),
@@ -104,6 +108,14 @@ impl JobController {
         if !has_seen_pods || !self.own.seen(key, &self.jobs) {
             return Ok(Next::After(LOOK_AGAIN));
         }
+        let (started, mut action) = (base::clock::monotonic(), "reconciling");
+        let result = self.sync(key, job.clone(), &mut action).await;
+        metrics::synced(&self.metrics, &job, action, result.is_ok(), started.elapsed());
+        result
+    }
+
+    /// Sets `action`, a metric label, once it is known.
+    async fn sync(&self, key: &ObjectKey, job: Arc<Job>, action: &mut &'static str) -> Result<Next> {
         let (Some(spec), Some(selector)) = (&job.spec, selector(&job)) else {
             tracing::error!(%key, "the selector of the job is not valid");
             return Ok(Next::Done);
@@ -115,6 +127,7 @@ impl JobController {
         let before = self.backoffs.lock().get(key).copied().unwrap_or_default();
         let view = View::new(&job, spec, &pods, before);
         let plan = plan::plan(&view, now);
+        *action = metrics::action(&plan);
         let group = match &self.groups {
             Some(groups) if !plan.create.is_empty() => groups.of(key, &job, spec, !pods.is_empty()).await?,
             _ => None,
@@ -263,6 +276,7 @@ impl JobController {
         let new = Job { status: Some(status.clone()), ..job.clone() };
         let written = jobs.replace_status(&key.name, &PostParams::default(), &new).await?;
         self.own.changed(key, &written);
+        metrics::status_written(&self.metrics, job, &written);
         Ok(written)
     }
 

@@ -1,69 +1,139 @@
-//! Tells Services where cluster DNS answers on nodes that joined: EndpointSlices of kube-dns for each, one of a family, used by that node alone while it can be.
-//! The node names the port in a label.
+//! Keeps the EndpointSlices of kube-dns: one per node and address family, which that node prefers. They point to DNS pods while the cluster
+//! has a ready one, and otherwise to the nodes' built-in servers. Earlier releases own the same slices, so a rollback leaves none stale.
 
-use api::core::v1::Node;
+mod plan;
+
+use std::sync::{Arc, OnceLock};
+
+use api::core::v1::{Node, Service};
 use api::discovery::v1::EndpointSlice;
-use client::{Api, Client, Informer, ResourceExt, WorkQueue};
-use codec::Codec;
+use client::known::KnownPod;
+use client::{Api, Informer, ResourceExt, WorkQueue};
 use kube::api::PostParams;
-use serde_json::json;
+use parking_lot::Mutex;
 
-use crate::common::nodes;
+pub use self::plan::LABEL;
+use self::plan::{Backend, MANAGED_BY, Server, Snapshot};
+use crate::common::built_in::{self, Component, DNS_SERVICE, NAMESPACE};
+use crate::common::services;
 use crate::context::Context;
-use crate::frame::{Controller, Next, Result};
+use crate::frame::{Controller, Error, Next, Result};
 
-/// A node's label with the port of its cluster DNS.
-pub const LABEL: &str = "oxikube.io/dns-port";
-const PLACE: &str = "kube-system";
+/// The first control plane creates these for itself, so that its DNS does not wait for a controller.
+pub const BOOTSTRAP_SLICES: [&str; 2] = ["kube-dns-oxikube", "kube-dns-oxikube-2"];
+const BY_NODE: &str = "dns by node";
+/// The key that chooses the backend. All other keys are node names.
+const BACKEND: &str = "(backend)";
 
 pub struct NodeDns {
     nodes: Informer<Node>,
+    pods: Informer<KnownPod>,
+    services: Informer<Service>,
     slices: Informer<EndpointSlice>,
-    client: Client,
+    api: Api<EndpointSlice>,
+    backend: Mutex<Option<Backend>>,
+    queue: OnceLock<WorkQueue<String>>,
+}
+
+/// The node of a ready DNS pod.
+fn node_of_pod(pod: &KnownPod) -> Option<String> {
+    let (key, value) = Component::Dns.label();
+    let is_dns = pod.metadata.namespace.as_deref() == Some(NAMESPACE) && pod.metadata.labels.as_ref()?.get(key)? == value;
+    pod.node_name().filter(|_| is_dns && built_in::is_serving(pod)).map(str::to_owned)
+}
+
+fn is_bootstrap(slice: &EndpointSlice) -> bool {
+    BOOTSTRAP_SLICES.contains(&slice.metadata.name.as_deref().unwrap_or_default())
+}
+
+/// The node of a slice that this controller manages.
+fn node_of_slice(slice: &EndpointSlice) -> Option<String> {
+    if slice.metadata.namespace.as_deref() != Some(NAMESPACE) || slice.labels().get(MANAGED_BY)? != "oxikube" {
+        return None;
+    }
+    match is_bootstrap(slice) {
+        true => Server::of_bootstrap(slice).map(|server| server.node.to_owned()),
+        false => slice.owner_references().iter().find(|owner| owner.kind == "Node").map(|owner| owner.name.clone()),
+    }
 }
 
 impl NodeDns {
     pub fn new(context: &Context) -> Self {
+        let (pods, slices) = (context.informer::<KnownPod>(), context.informer::<EndpointSlice>());
+        pods.index(BY_NODE, |pod| node_of_pod(pod).into_iter().collect());
+        slices.index(BY_NODE, |slice| node_of_slice(slice).into_iter().collect());
         // It does to slices what that one does, and needs no more.
-        Self { nodes: context.informer(), slices: context.informer(), client: context.client("endpointslice-controller") }
+        let api = Api::namespaced(context.client("endpointslice-controller"), NAMESPACE);
+        Self {
+            nodes: context.informer(),
+            pods,
+            services: context.informer(),
+            slices,
+            api,
+            backend: Mutex::default(),
+            queue: OnceLock::new(),
+        }
     }
-}
 
-/// The slices of a node that serves cluster DNS, one for each family of its addresses.
-fn slices(node: &Node) -> Vec<EndpointSlice> {
-    let port = node.metadata.labels.as_ref().and_then(|labels| labels.get(LABEL)?.parse::<u16>().ok());
-    let (Some(port), Some(status)) = (port, &node.status) else { return Vec::new() };
-    let internal = status.addresses.iter().flatten().filter(|address| address.type_ == "InternalIP").map(|address| &address.address);
-    let is_v6 = |address: &String| address.contains(':');
-    let first = |v6: bool| internal.clone().find(|address| is_v6(address) == v6);
-    // A node that is not Ready for another reason still answers.
-    let silent = nodes::ready(node).is_some_and(|ready| ready.status == "Unknown");
-    let name = node.name_any();
-    let slice = |address: &String| {
-        let (family, end) = if is_v6(address) { ("IPv6", "-ipv6") } else { ("IPv4", "") };
-        EndpointSlice::decode_value(&json!({
-            "metadata": { "name": format!("kube-dns-{name}{end}"), "namespace": PLACE,
-                "labels": { "kubernetes.io/service-name": "kube-dns", "endpointslice.kubernetes.io/managed-by": "oxikube" },
-                "ownerReferences": [{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": node.metadata.uid }] },
-            "addressType": family,
-            "endpoints": [{ "addresses": [address], "nodeName": name, "hints": { "forNodes": [{ "name": name }] },
-                "conditions": { "ready": !silent, "serving": !silent, "terminating": false } }],
-            "ports": [{ "name": "dns", "port": port, "protocol": "UDP" }, { "name": "dns-tcp", "port": port, "protocol": "TCP" }],
-        }))
-        .ok()
-    };
-    [first(false), first(true)].into_iter().flatten().filter_map(slice).collect()
-}
+    fn pod_backend(&self) -> Option<Backend> {
+        let service = self.services.get(Some(NAMESPACE), DNS_SERVICE)?;
+        let (selector, pods) = (services::selector(&service)?, self.pods.list_in(NAMESPACE));
+        let has_pod = pods.iter().any(|pod| selector.matches_opt(pod.metadata.labels.as_ref()) && built_in::is_serving(pod));
+        has_pod.then_some(if built_in::is_default_dns(&service) { Backend::Pods } else { Backend::Selector })
+    }
 
-/// Node names can collide in slice names (`a` and `a-ipv6`), also with the first control plane's. A node never gets another one's slice.
-fn is_taken(wanted: &EndpointSlice, present: Option<&EndpointSlice>) -> bool {
-    let owner = |slice: &EndpointSlice| slice.metadata.owner_references.iter().flatten().next().map(|owner| owner.name.clone());
-    matches!(wanted.name_any().as_str(), "kube-dns-oxikube" | "kube-dns-oxikube-2")
-        || present.is_some_and(|present| owner(present) != owner(wanted))
-}
+    fn choose_backend(&self) {
+        let backend = self.pod_backend().unwrap_or(Backend::Nodes);
+        let has_changed = self.backend.lock().replace(backend) != Some(backend);
+        if let Some(queue) = self.queue.get().filter(|_| has_changed) {
+            self.nodes.list().iter().for_each(|node| queue.add(node.name_any()));
+            // A bootstrap slice outlives its node.
+            self.slices.list_in(NAMESPACE).iter().filter_map(|slice| node_of_slice(slice)).for_each(|node| queue.add(node));
+        }
+    }
 
-fn is_same(one: &EndpointSlice, other: &EndpointSlice) -> bool {
-    one.endpoints == other.endpoints && one.ports == other.ports && one.address_type == other.address_type
+    /// Node names can collide in slice names (`a` and `a-ipv6`), also with the bootstrap slices. A node never gets another one's slice.
+    fn with_free_name(&self, mut wanted: EndpointSlice) -> EndpointSlice {
+        let uid = wanted.owner_references().first().map_or("", |owner| owner.uid.as_str());
+        let unique = format!("kube-dns.{uid}.{}", wanted.address_type.to_lowercase());
+        let is_taken =
+            self.slices.get(Some(NAMESPACE), &wanted.name_any()).is_some_and(|present| node_of_slice(&present) != node_of_slice(&wanted));
+        if is_taken || is_bootstrap(&wanted) || self.slices.get(Some(NAMESPACE), &unique).is_some() {
+            wanted.metadata.name = Some(unique);
+        }
+        wanted
+    }
+
+    async fn write(&self, mut wanted: EndpointSlice, present: Option<&Arc<EndpointSlice>>) -> kube::Result<()> {
+        let Some(present) = present else { return self.api.create(&PostParams::default(), &wanted).await.map(drop) };
+        let is_same = present.endpoints.iter().flatten().eq(wanted.endpoints.iter().flatten()) && present.ports == wanted.ports;
+        if !is_same || present.owner_references() != wanted.owner_references() {
+            wanted.metadata.resource_version = present.metadata.resource_version.clone();
+            self.api.replace(&present.name_any(), &PostParams::default(), &wanted).await?;
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, name: &str, backend: Backend) -> kube::Result<()> {
+        let snapshot =
+            Snapshot { backend, name: name.to_owned(), node: self.nodes.get(None, name), pods: self.pods.by_index(BY_NODE, name) };
+        let present = self.slices.by_index(BY_NODE, name);
+        let mut wanted: Vec<_> =
+            present.iter().filter(|slice| is_bootstrap(slice)).filter_map(|slice| snapshot.bootstrap_slice(slice)).collect();
+        // A node that joined under the first one's name has the label, and perhaps another address.
+        if wanted.is_empty() || snapshot.node.as_ref().is_some_and(|node| node.labels().contains_key(LABEL)) {
+            wanted = snapshot.slices().into_iter().map(|slice| self.with_free_name(slice)).collect();
+        }
+        for slice in &wanted {
+            self.write(slice.clone(), present.iter().find(|present| present.metadata.name == slice.metadata.name)).await?;
+        }
+        for slice in &present {
+            if wanted.iter().all(|wanted| wanted.metadata.name != slice.metadata.name) {
+                self.api.delete(&slice.name_any(), &Default::default()).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Controller for NodeDns {
@@ -74,77 +144,53 @@ impl Controller for NodeDns {
     }
 
     fn watch(&self, queue: &WorkQueue<String>) {
-        let queue = queue.clone();
-        // Heartbeats change nodes all the time.
+        self.queue.get_or_init(|| queue.clone()).add(BACKEND.into());
+        let [nodes, pods, services, slices] = [(); 4].map(|()| queue.clone());
         self.nodes.on_change(move |delta| {
-            if delta.old().map(|node| slices(node)) != delta.current().map(|node| slices(node)) {
-                queue.add(delta.object().name_any());
+            let [old, new] =
+                [delta.old(), delta.current()].map(|node| node.map(|node| (built_in::view(node), node.labels().get(LABEL), node.uid())));
+            if old != new {
+                nodes.add(delta.object().name_any());
+            }
+        });
+        self.pods.on_change(move |delta| {
+            if delta.object().metadata.namespace.as_deref() != Some(NAMESPACE) {
+                return;
+            }
+            let states = [delta.old(), delta.current()];
+            let [old, new] = states.map(|pod| pod.filter(|pod| built_in::is_serving(pod)).map(|pod| &pod.metadata.labels));
+            if old != new {
+                pods.add(BACKEND.into());
+            }
+            states.into_iter().flatten().filter_map(|pod| node_of_pod(pod)).for_each(|node| pods.add(node));
+        });
+        self.services.on_change(move |delta| {
+            if delta.object().metadata.name.as_deref() == Some(DNS_SERVICE) {
+                services.add(BACKEND.into());
+            }
+        });
+        self.slices.on_change(move |delta| {
+            if let Some(node) = node_of_slice(delta.object()) {
+                slices.add(node);
             }
         });
     }
 
     async fn synced(&self) {
-        tokio::join!(self.nodes.synced(), self.slices.synced());
+        tokio::join!(self.nodes.synced(), self.pods.synced(), self.services.synced(), self.slices.synced());
     }
 
-    async fn reconcile(&self, node: &String) -> Result<Next> {
-        // The slices of a node that is deleted go with their owner.
-        let Some(node) = self.nodes.get(None, node) else { return Ok(Next::Done) };
-        let api = Api::<EndpointSlice>::namespaced(self.client.clone(), PLACE);
-        let mut kept = Vec::new();
-        for mut wanted in slices(&node) {
-            let unique = format!("kube-dns.{}.{}", node.uid().unwrap_or_default(), wanted.address_type.to_lowercase());
-            if self.slices.get(Some(PLACE), &unique).is_some()
-                || is_taken(&wanted, self.slices.get(Some(PLACE), &wanted.name_any()).as_deref())
-            {
-                wanted.metadata.name = Some(unique);
-            }
-            let name = wanted.name_any();
-            kept.push(name.clone());
-            match self.slices.get(Some(PLACE), &name) {
-                None => drop(api.create(&PostParams::default(), &wanted).await?),
-                Some(present) if is_same(&present, &wanted) && present.metadata.owner_references == wanted.metadata.owner_references => {}
-                Some(present) => {
-                    let mut changed = wanted;
-                    changed.metadata.resource_version = present.metadata.resource_version.clone();
-                    api.replace(&name, &PostParams::default(), &changed).await?;
-                }
-            }
+    async fn reconcile(&self, key: &String) -> Result<Next> {
+        if key == BACKEND {
+            self.choose_backend();
+            return Ok(Next::by_size(self.nodes.len()));
         }
-        // Queries must not keep going to an address that the node has given up.
-        let is_own = |slice: &EndpointSlice| {
-            slice.metadata.namespace.as_deref() == Some(PLACE)
-                && slice.labels().get("endpointslice.kubernetes.io/managed-by").is_some_and(|manager| manager == "oxikube")
-                && slice.owner_references().iter().any(|owner| Some(&owner.uid) == node.metadata.uid.as_ref())
-        };
-        for slice in self.slices.list() {
-            if is_own(&slice) && !kept.contains(&slice.name_any()) {
-                api.delete(&slice.name_any(), &Default::default()).await?;
-            }
+        // The first choice queues all nodes.
+        let Some(backend) = *self.backend.lock() else { return Ok(Next::Done) };
+        match self.publish(key, backend).await.map_err(Error::from) {
+            // The cache is behind.
+            Err(error) if error.is_not_found() || error.is_already_exists() => Ok(Next::After(std::time::Duration::from_secs(1))),
+            result => result.map(|()| Next::Done),
         }
-        Ok(Next::Done)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_with_the_label_answers() {
-        let check = |labels: serde_json::Value, ready: &str, expected: &[(&str, bool)]| {
-            let addresses = ["192.0.2.7", "fd00::7"].map(|ip| json!({ "type": "InternalIP", "address": ip }));
-            let node = Node::decode_value(&json!({ "metadata": { "name": "n", "uid": "u", "labels": labels }, "status": {
-                "addresses": addresses, "conditions": [{ "type": "Ready", "status": ready }] } }));
-            let is_ready = |slice: &EndpointSlice| slice.endpoints.as_ref().unwrap()[0].conditions.as_ref().unwrap().ready.unwrap();
-            let found: Vec<_> = slices(&node.unwrap()).into_iter().map(|slice| (slice.name_any(), is_ready(&slice))).collect();
-            let found: Vec<_> = found.iter().map(|(name, ready)| (name.as_str(), *ready)).collect();
-            assert_eq!(found, expected, "{labels} {ready}");
-        };
-        check(json!({ LABEL: "10053" }), "True", &[("kube-dns-n", true), ("kube-dns-n-ipv6", true)]);
-        check(json!({ LABEL: "10053" }), "False", &[("kube-dns-n", true), ("kube-dns-n-ipv6", true)]);
-        check(json!({ LABEL: "10053" }), "Unknown", &[("kube-dns-n", false), ("kube-dns-n-ipv6", false)]);
-        check(json!({ LABEL: "soon" }), "True", &[]);
-        check(json!({}), "True", &[]);
     }
 }

@@ -25,6 +25,7 @@ use crate::common::pods;
 use crate::common::taints::{NOT_READY, UNREACHABLE};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::metrics::Metrics;
 use crate::tainteviction::{BY_NODE, by_node};
 
 const SERVICE_ACCOUNT: &str = "node-controller";
@@ -59,6 +60,7 @@ pub struct NodeLifecycle {
     pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
+    metrics: Metrics,
     settings: Settings,
     /// The last sign of life of each node by this process's own clock, and what it was.
     heartbeats: Mutex<HashMap<String, (Heartbeat, Instant)>>,
@@ -84,6 +86,7 @@ impl NodeLifecycle {
             pods,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
+            metrics: context.metrics.clone(),
             settings,
             heartbeats: Mutex::default(),
             zones: Mutex::default(),
@@ -168,6 +171,8 @@ impl NodeLifecycle {
         let mut zones = self.zones.lock();
         zones.retain(|zone, _| counts.contains_key(zone));
         for (zone, (state, size)) in states {
+            // A counter must exist before its first increase, or `rate` misses that.
+            self.metrics.evictions(zone);
             let rate = plan::eviction_rate(state, all_full, size, rates);
             zones.entry(zone.clone()).or_insert_with(|| TokenBucket::new(rate, 1, now)).set_rate(rate, now);
         }
@@ -200,6 +205,7 @@ impl NodeLifecycle {
                 .map_err(Error::from)
             {
                 Err(error) if !error.is_not_found() => failed = Some(error),
+                Ok(_) if emptying == Emptying::Now => _ = self.metrics.evictions(&zone(&node)).inc(),
                 _ => {}
             }
         }

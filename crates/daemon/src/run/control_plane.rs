@@ -10,6 +10,7 @@ use api::core::v1::Namespace;
 use apiserver::ApiServer;
 use base::Tasks;
 use client::{Api, Client, Common, LeaderOptions, Recorder};
+use controllers::built_in::Component;
 use controllers::{Clients, ControllerManager};
 use dashboard::{Dashboard, Login};
 use node_state::report::Stage;
@@ -26,8 +27,9 @@ use crate::datastore::Datastore;
 use crate::epoch::control_plane::Guard;
 use crate::ha::{conversion, membership, settings};
 use crate::metrics::Endpoint;
+use crate::scrape_targets::{self, Target};
 use crate::supervisor::{Election, Exit, Supervisor};
-use crate::{addons, certificate_renewal, failover, joining, manifests};
+use crate::{addons, certificate_renewal, cluster_dns, failover, joining, manifests};
 
 struct ControlPlane {
     node: Arc<Installation>,
@@ -50,14 +52,15 @@ pub async fn start(node: &mut Installation, supervisor: &Supervisor, slot: &mut 
     let epoch = Guard::start(node, supervisor).await?;
     let datastore = &*slot.insert(Datastore::open(node, supervisor).await?);
     let runtime = node::start_runtime(Arc::new(node.clone()), supervisor);
-    let (cni_directory, plane) = tokio::try_join!(runtime, async {
+    let (cni_directory, (plane, manager)) = tokio::try_join!(runtime, async {
         let plane = start_apiserver(node, supervisor, datastore, epoch).await?;
-        tokio::try_join!(plane.start_controllers(), plane.start_addons())?;
-        Ok(plane)
+        let (manager, ()) = tokio::try_join!(plane.start_controllers(), plane.start_addons())?;
+        Ok((plane, manager))
     })?;
     let nodes = plane.caches.as_ref().map(|caches| caches.nodes.clone());
     let agents = Agents::new(plane.node.clone(), Access::InProcess(plane.server.clone()), nodes)?;
-    tokio::try_join!(plane.start_scheduler(), agents.start(supervisor, cni_directory))?;
+    let (scheduler, ()) = tokio::try_join!(plane.start_scheduler(), agents.clone().start(supervisor, cni_directory))?;
+    agents.publish(supervisor, [manager, scheduler, Target::datastore(&plane.node)?].into_iter().flatten().collect()).await?;
     plane.start_manifests();
     plane.start_maintenance(datastore).await?;
     // Freeing a large cluster's caches would only delay the exit.
@@ -116,7 +119,7 @@ impl ControlPlane {
         self.node.is_etcd_member().then(|| Election { client: client.clone(), observer: self.admin.clone(), options: options(&identity) })
     }
 
-    async fn start_controllers(&self) -> Result<()> {
+    async fn start_controllers(&self) -> Result<Option<Target>> {
         const NAME: &str = "kube-controller-manager";
         let (options, root, server) = (components::controller_manager(&self.node)?, client(&self.server, NAME), self.server.clone());
         let election = self.election(&root, |identity| LeaderOptions {
@@ -129,14 +132,14 @@ impl ControlPlane {
             tracing::warn!(flag, "this flag or feature gate has no effect on the controller manager");
         }
         let endpoint = Endpoint {
-            component: NAME,
+            component: Component::ControllerManager,
             name: "kube-controller-manager-metrics",
             args: &self.node.config.kube_controller_manager_arg,
             address: (options.bind_address, options.secure_port).into(),
             certificate: options.certificate.clone(),
             client: root.clone(),
         };
-        let metrics = endpoint.start(&self.node, &self.supervisor).await?;
+        let (metrics, target) = endpoint.start(&self.node, &self.supervisor).await?;
         // As with --use-service-account-credentials, each controller has only its own permissions.
         let clients = Clients::per_controller(root, move |account| access::account(&server, NAME, account));
         let (node, caches) = (self.node.clone(), Mutex::new(self.caches.clone()));
@@ -153,23 +156,23 @@ impl ControlPlane {
                 tasks.clone().spawn_critical(NAME, async move { _ = manager.run(tasks).await });
             }))
         };
-        self.supervisor.start_elected(NAME, election, start).await
+        self.supervisor.start_elected(NAME, election, start).await.map(|()| target)
     }
 
     /// Without an election, returns when the scheduler has listed all pods and nodes.
-    async fn start_scheduler(&self) -> Result<()> {
+    async fn start_scheduler(&self) -> Result<Option<Target>> {
         const NAME: &str = "kube-scheduler";
         let (options, client) = (Arc::new(components::scheduler(&self.node)?), client(&self.server, NAME));
         let (election, caches) = (self.election(&client, |identity| options.0.leader(identity)), Mutex::new(self.caches.clone()));
         let endpoint = Endpoint {
-            component: NAME,
+            component: Component::Scheduler,
             name: "kube-scheduler-metrics",
             args: &self.node.config.kube_scheduler_arg,
             address: (options.0.bind_address, options.0.secure_port).into(),
             certificate: options.0.certificate.clone(),
             client: client.clone(),
         };
-        let metrics = endpoint.start(&self.node, &self.supervisor).await?;
+        let (metrics, target) = endpoint.start(&self.node, &self.supervisor).await?;
         let build = move || {
             let options = scheduler::Options { secure_port: 0, ..options.0.clone() };
             let recorder = Recorder::new(client.clone(), "default-scheduler", "");
@@ -180,7 +183,7 @@ impl ControlPlane {
             let scheduler = build().inspect(|scheduler| metrics.attach(scheduler.metrics(), &tasks));
             async move { Ok(scheduler?.start(&tasks).await?) }
         };
-        self.supervisor.start_elected(NAME, election, start).await
+        self.supervisor.start_elected(NAME, election, start).await.map(|()| target)
     }
 
     async fn start_addons(&self) -> Result<()> {
@@ -191,6 +194,12 @@ impl ControlPlane {
             self.supervisor.start("dashboard", move |tasks| start_dashboard(node.clone(), tasks)).await?;
         }
         addons::ensure(&self.admin, &self.node).await?;
+        let (node, admin) = (self.node.clone(), self.admin.clone());
+        let start = move |tasks: Tasks| {
+            tasks.spawn_critical("discovery Services", scrape_targets::supply_discovery_services(admin.clone(), tasks.clone()));
+            ready(cluster_dns::start(node.clone(), admin.clone(), &tasks))
+        };
+        self.supervisor.start("default-objects", start).await?;
         joining::ensure(&self.admin, &self.node, &ca_pem(&self.node)?).await
     }
 

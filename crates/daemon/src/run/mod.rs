@@ -22,7 +22,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::datastore::{self, Datastore};
 use crate::ha::conversion;
 use crate::supervisor::{Exit, Supervisor};
-use crate::{report_socket, signals};
+use crate::{cluster_dns, report_socket, signals};
 
 /// Bounds the rate of a crash loop.
 const MINIMUM_LIFETIME: Duration = Duration::from_secs(2);
@@ -96,6 +96,7 @@ async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut
         false => worker::start(node, supervisor).await?,
     };
     crate::ca_follower::start(node, &client, supervisor).await?;
+    cluster_dns::pods::supply_image(node, &client, supervisor);
     readiness::wait(node, &client, supervisor, since).await
 }
 

@@ -12,10 +12,11 @@ use node_runtime::image::share;
 use node_state::Installation;
 use node_state::config::{Addon, OfFamily};
 use steps::labels::DNS_PORT;
-use steps::{components, external_cni, external_runtime};
+use steps::{components, external_cni, external_runtime, standard_paths};
 
 use super::exposure;
 use crate::access::{Access, Part};
+use crate::scrape_targets::{self, Target};
 use crate::supervisor::Supervisor;
 
 const RUNTIME_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,6 +73,11 @@ impl Agents {
         supervisor.start("kubelet", self.bind(Self::kubelet)).await
     }
 
+    /// Lets Services select the node's components.
+    pub(super) async fn publish(&self, supervisor: &Supervisor, control_plane: Vec<Target>) -> Result<()> {
+        scrape_targets::start(&self.node, control_plane, self.client(Part::Kubelet), self.nodes.clone(), supervisor).await
+    }
+
     async fn policy(self: Arc<Self>, tasks: Tasks) -> Result<()> {
         let (net, state) = (Arc::new(host::LinuxNet::here()?), self.node.layout.cni_state());
         policy::check(&*net)
@@ -104,7 +110,7 @@ impl Agents {
             domain: self.node.config.service_dns_domain.clone(),
             ..components::parse("dns", &[], "")?
         };
-        let dns = dns::Dns::new(options, self.client(Part::Dns)).await?;
+        let dns = dns::Dns::new(options, self.client(Part::Dns)).await?.on_node(controllers::built_in::Component::Dns.metrics_port());
         let dns = dns.restricted_to(exposure::dns_clients(&self.node, self.nodes.clone(), has_external_cni)?);
         tasks.spawn_critical("dns", dns.run(tasks.clone()));
         Ok(())
@@ -146,6 +152,9 @@ impl Agents {
 /// Starts or prepares the container runtime. Returns where it reads our CNI configuration; `None` with a third-party CNI.
 pub async fn start_runtime(node: Arc<Installation>, supervisor: &Supervisor) -> Result<Option<PathBuf>> {
     let executable = steps::binary::installed_binary()?;
+    if !node.has_managed_runtime() || node.config.has_external_cni() {
+        standard_paths::withdraw(&node.layout)?;
+    }
     if !node.has_managed_runtime() {
         return external_runtime::settle(&node, &executable).await;
     }
@@ -157,15 +166,17 @@ pub async fn start_runtime(node: Arc<Installation>, supervisor: &Supervisor) -> 
     } else {
         network::cni::install(&folders.plugins, &executable)
             .with_context(|| format!("installing the CNI plugin in {}", folders.plugins.display()))?;
-        Some(folders.config)
+        Some(standard_paths::publish_cni(&node.layout, &executable))
     };
-    supervisor.start("containerd", move |tasks| start_containerd(node.clone(), tasks)).await?;
+    let follows_cni = cni_directory.as_ref().is_some_and(|directory| *directory != folders.config);
+    supervisor.start("containerd", move |tasks| start_containerd(node.clone(), follows_cni, tasks)).await?;
     Ok(cni_directory)
 }
 
 /// containerd is adopted across restarts of the daemon, so it is watched through its pid file. Stopping the component leaves it running.
-async fn start_containerd(node: Arc<Installation>, tasks: Tasks) -> Result<()> {
+async fn start_containerd(node: Arc<Installation>, follows_cni: bool, tasks: Tasks) -> Result<()> {
     steps::managed_runtime::start(&node).await?;
+    standard_paths::maintain(&node.layout, follows_cni, &tasks);
     node_runtime::containerd::serve_rewrites(&node.layout, &tasks).await?;
     let pid_file = node.layout.containerd_pid_file();
     let pid = kubeadm::daemon::running(&pid_file, "containerd").context("containerd exited")?;

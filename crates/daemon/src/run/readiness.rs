@@ -25,6 +25,8 @@ pub async fn wait(node: &Installation, client: &Client, supervisor: &Supervisor,
                 steps::secrets_encryption::announce(client, node).await
             }
             Stage::NodeReady => probe::node_ready(client, node.name(), since).await,
+            // The node must start even if the user's own DNS is broken.
+            Stage::Dns if crate::cluster_dns::objects::is_replaced(client, node).await? => Ok(()),
             Stage::Dns => probe::dns(client, &node.config.service_dns_domain).await,
         }
     };

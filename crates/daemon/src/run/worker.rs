@@ -27,7 +27,9 @@ pub async fn start(node: &Installation, supervisor: &Supervisor) -> Result<Clien
     let (own, api, handle) = (node.clone(), client.clone(), supervisor.clone());
     supervisor.keep("cluster-settings", move || follow_settings(own.clone(), api.clone(), handle.clone()));
     super::ingress::start_on_worker(&node, &client, supervisor).await?;
-    Agents::new(node, Access::Network { client: client.clone() }, None)?.start(supervisor, cni_directory).await?;
+    let agents = Agents::new(node, Access::Network { client: client.clone() }, None)?;
+    agents.clone().start(supervisor, cni_directory).await?;
+    agents.publish(supervisor, Vec::new()).await?;
     Ok(client)
 }
 

@@ -70,6 +70,8 @@ pub fn own(context: &Context, workers: &Workers, claimed: &[VolumeUse]) -> Strin
     family(&mut out, "volume_manager_total_volumes", Kind::GAUGE, "Number of volumes in Volume Manager", &volumes_of(context, &all));
     out.push_str(&client::metrics::text());
     out.push_str(&base::process::text());
+    let tasks = tokio::runtime::Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks());
+    family(&mut out, "go_goroutines", Kind::GAUGE, "Live async tasks", &[(Labels::new(), tasks as f64)]);
     volumes::metrics(claimed, &mut out);
     out
 }

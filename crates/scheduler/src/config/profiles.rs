@@ -47,7 +47,14 @@ fn profile(name: &str, file: &ProfileFile, ignored: &[String], features: &Featur
     let stages = Chosen { all: &list, everywhere: &file.plugins.multi_point }.stages(file)?;
     let volume_timeout = arguments.volume_timeout()?;
     let plugins = list.into_iter().map(|(plugin, _)| plugin).collect();
-    Ok(Profile { scheduler_name: name.to_owned(), plugins, stages, percentage_of_nodes_to_score: 0, volume_timeout })
+    Ok(Profile {
+        scheduler_name: name.to_owned(),
+        plugins,
+        stages,
+        percentage_of_nodes_to_score: 0,
+        volume_timeout,
+        timings: Default::default(),
+    })
 }
 
 /// Every set with its name.

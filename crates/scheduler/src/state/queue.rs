@@ -90,6 +90,8 @@ pub struct Queue {
     /// How long an unschedulable pod waits at the most before it is tried anyway.
     pub max_unschedulable: Duration,
     turns: u64,
+    /// Pods that entered a queue, by event and queue.
+    pub incoming: HashMap<(&'static str, &'static str), u64>,
 }
 
 /// How many pods wait where, for the metric scheduler_pending_pods.
@@ -114,7 +116,17 @@ impl Queue {
             max_backoff,
             max_unschedulable: Duration::from_secs(300),
             turns: 0,
+            incoming: HashMap::new(),
         }
+    }
+
+    fn count(&mut self, event: &'static str, place: SubQueue) {
+        let queue = match place {
+            SubQueue::Active => "active",
+            SubQueue::Backoff(_) | SubQueue::Paused(_) => "backoff",
+            SubQueue::Unschedulable(_) | SubQueue::Gated => "unschedulable",
+        };
+        *self.incoming.entry((event, queue)).or_default() += 1;
     }
 
     fn put(&mut self, queued: QueuedPod, place: SubQueue, held: Option<bool>) {
@@ -166,7 +178,9 @@ impl Queue {
 
     /// A new pod. `gated`: a PreEnqueue plugin holds it back.
     pub fn add(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) {
-        self.put(QueuedPod::new(pod, now), if gated { SubQueue::Gated } else { SubQueue::Active }, None);
+        let place = if gated { SubQueue::Gated } else { SubQueue::Active };
+        self.count("UnschedulablePodAdd", place);
+        self.put(QueuedPod::new(pod, now), place, None);
     }
 
     /// The pod changed: new facts, same history. A change of the pod itself may make it schedulable, so it is tried again.
@@ -180,6 +194,9 @@ impl Queue {
             (false, SubQueue::Unschedulable(_)) if retry && entry.held.is_none() => self.after_backoff(&entry.queued, now),
             (false, place) => place,
         };
+        if place != entry.place {
+            self.count("UnschedulablePodUpdate", place);
+        }
         self.put(QueuedPod { pod, ..entry.queued }, place, entry.held);
     }
 
@@ -250,6 +267,8 @@ impl Queue {
             if self.pods.get(&uid).is_some_and(|entry| entry.turn == turn)
                 && let Some(entry) = self.take(&uid)
             {
+                let event = if matches!(entry.place, SubQueue::Unschedulable(_)) { "UnschedulableTimeout" } else { "BackoffComplete" };
+                self.count(event, SubQueue::Active);
                 self.put(entry.queued, SubQueue::Active, None);
             }
         }
@@ -262,6 +281,7 @@ impl Queue {
     pub fn put_unschedulable(&mut self, mut queued: QueuedPod, rejected_by: Vec<&'static str>, held: bool, now: Instant) {
         queued.rejected_by = rejected_by;
         queued.again = now;
+        self.count("ScheduleAttemptFailure", SubQueue::Unschedulable(now));
         self.put(queued, SubQueue::Unschedulable(now), held.then_some(false));
     }
 
@@ -272,6 +292,7 @@ impl Queue {
             SubQueue::Backoff(until) => SubQueue::Paused(until),
             place => place,
         };
+        self.count("ScheduleAttemptFailure", place);
         self.put(queued, place, None);
     }
 
@@ -282,18 +303,22 @@ impl Queue {
 
     /// Wakes the unschedulable pods for which `helps(pod, plugin)` says that something changed for the better. `plugins` are those that the event may
     /// interest at all. Returns how many.
-    pub fn wake(&mut self, now: Instant, plugins: &[&'static str], helps: impl Fn(&PodInfo, &str) -> bool) -> usize {
+    pub fn wake(&mut self, now: Instant, event: &'static str, plugins: &[&'static str], helps: impl Fn(&PodInfo, &str) -> bool) -> usize {
         let mut woken: Vec<String> = Vec::new();
         for plugin in plugins.iter().copied().chain([NOBODY]) {
             let waiting = self.waiting.get(plugin).into_iter().flatten();
             let helped = |uid: &&String| plugin == NOBODY || self.pods.get(*uid).is_some_and(|entry| helps(&entry.queued.pod, plugin));
             woken.extend(waiting.filter(helped).cloned());
         }
-        woken.into_iter().filter(|uid| self.retry(uid, now)).count()
+        woken.into_iter().filter(|uid| self.retry_after(event, uid, now)).count()
     }
 
     /// Ends the waiting of an unschedulable pod. False where the pod did not wait, or has to wait on.
     pub fn retry(&mut self, uid: &str, now: Instant) -> bool {
+        self.retry_after("ForceActivate", uid, now)
+    }
+
+    fn retry_after(&mut self, event: &'static str, uid: &str, now: Instant) -> bool {
         let Some(entry) = self.pods.get_mut(uid) else { return false };
         let SubQueue::Unschedulable(since) = entry.place else { return false };
         if let Some(missed) = &mut entry.held {
@@ -302,6 +327,7 @@ impl Queue {
         }
         let Some(entry) = self.take(uid) else { return false };
         let place = self.backoff_from(&entry.queued, since, now);
+        self.count(event, place);
         self.put(entry.queued, place, None);
         true
     }
@@ -394,9 +420,9 @@ mod tests {
         for wanted_s in [1, 2, 4, 8, 10, 10] {
             let queued = queue.pop(now).expect("it is active");
             queue.put_unschedulable(queued, vec!["NodePorts"], false, now);
-            assert_eq!(queue.wake(now, &["NodeAffinity"], |_, _| true), 0);
-            assert_eq!(queue.wake(now, &["NodePorts"], |_, _| false), 0);
-            assert_eq!(queue.wake(now, &["NodePorts"], |_, plugin| plugin == "NodePorts"), 1);
+            assert_eq!(queue.wake(now, "NodeAdd", &["NodeAffinity"], |_, _| true), 0);
+            assert_eq!(queue.wake(now, "NodeAdd", &["NodePorts"], |_, _| false), 0);
+            assert_eq!(queue.wake(now, "NodeAdd", &["NodePorts"], |_, plugin| plugin == "NodePorts"), 1);
             assert!(queue.pop(now + Duration::from_millis(wanted_s * 1000 - 1)).is_none(), "{wanted_s}");
             now += Duration::from_secs(wanted_s);
             assert!(queue.next_due().is_some_and(|due| due <= now));
@@ -414,7 +440,7 @@ mod tests {
         queue.put_unschedulable(first, vec!["NodePorts"], false, now);
         queue.put_back(second, now);
         assert!(queue.pop(now).is_none(), "nothing has changed");
-        queue.wake(now, &["NodePorts"], |_, _| true);
+        queue.wake(now, "NodeAdd", &["NodePorts"], |_, _| true);
         queue.add(pod("new", 0), false, now);
         assert_eq!(names(&mut queue, now), ["new", "p"]);
         assert_eq!(names(&mut queue, now + Duration::from_secs(1)), ["faulty"]);
@@ -448,7 +474,7 @@ mod tests {
             queue.add(pod("p", 0), false, now);
             let queued = queue.pop(now).expect("it is active");
             queue.put_unschedulable(queued, vec!["NodePorts"], true, now);
-            assert_eq!(queue.wake(later, &["NodePorts"], |_, _| event), 0);
+            assert_eq!(queue.wake(later, "NodeAdd", &["NodePorts"], |_, _| event), 0);
             assert!(queue.pop(later).is_none());
             queue.release("p", later);
             assert_eq!(names(&mut queue, later).len(), wanted, "{event}");

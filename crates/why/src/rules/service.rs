@@ -41,7 +41,10 @@ pub fn backends(cx: &Context, service: &Object) -> Verdict {
     }
     let Some(pods) = pods(cx, service) else { return Verdict::Healthy };
     if pods.is_empty() {
-        return without_pods(cx, service, &selector);
+        // Built-in components match selectors without being pods.
+        let mut endpoints = slices(cx, service).into_iter().flatten().flat_map(ready_endpoints);
+        let is_built_in = id.namespace == "kube-system" && endpoints.any(|endpoint| endpoint["targetRef"].is_null());
+        return if is_built_in { Verdict::Healthy } else { without_pods(cx, service, &selector) };
     }
     let check = |pod: &&Object| match cx.check(pod) {
         verdict if verdict.is_broken() && cx.workload(pod).id != pod.id => verdict.via(&cx.workload(pod).id),

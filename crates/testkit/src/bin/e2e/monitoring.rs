@@ -1,4 +1,7 @@
-//! A real Prometheus, configured as in docs/monitoring.md, scrapes every component of a control plane.
+//! A real Prometheus, configured as in docs/monitoring.md, scrapes every component of a control plane. Add-ons find or replace them.
+
+mod replacements;
+mod selectors;
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -30,7 +33,7 @@ pub fn run(binary: &Path) -> Result<()> {
     ensure!(text.contains("10259 is in use") && text.contains("2381 is in use"), "{text}");
     drop(taken);
 
-    let _prometheus = start_prometheus(&cluster)?;
+    let prometheus = start_prometheus(&cluster)?;
     cluster.apply(&crate::manifests::sleeper("measured", ""))?;
     for query in [
         "sum(up) == 7",
@@ -51,7 +54,19 @@ pub fn run(binary: &Path) -> Result<()> {
             .with_context(|| curl(&cluster, &["http://127.0.0.1:9090/api/v1/targets"]).unwrap_or_default())?;
     }
     ensure!(!status()?.contains("is in use"), "the warnings outlive their cause");
+    drop(prometheus);
     access_is_restricted(&cluster)?;
+    selectors::run(&cluster)?;
+    replacements::run(&cluster).with_context(|| cluster.log_tail(20))?;
+    // Each crash doubles the time until the restart.
+    wait::until(LIMIT, "the scrape of a crashing scheduler fails", || {
+        crate::supervision::inject_panic(&cluster, "kube-scheduler")?;
+        ensure!(
+            with_certificate(&cluster, "apiserver-kubelet-client", "https://127.0.0.1:10259/metrics")?
+                .starts_with("metrics are unavailable")
+        );
+        Ok(())
+    })?;
     cluster.down().map(drop)
 }
 

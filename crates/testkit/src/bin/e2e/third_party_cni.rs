@@ -99,7 +99,13 @@ fn a_network_of_others(cluster: &Cluster) -> Result<()> {
     ensure!(output(cluster.host.command("ip").args(["link", "show", "oxi0"])).is_err(), "no bridge of ours");
     cluster.apply(&manifests::sleeper("client", ""))?;
     cluster.wait_ready("client", 30)?;
-    wait::until(Duration::from_secs(10), "a Service answers by its name", || {
+    // The plugin's "allow DNS" policies need labelled pods on its network, on port 53.
+    cluster.wait_value(&["-nkube-system", "pods", "-lk8s-app=kube-dns"], "{.items[*].status.phase}", "Running", 240)?;
+    let server = cluster.jsonpath(&["-nkube-system", "pods", "-lk8s-app=kube-dns"], "{.items[0].status.podIP}:53")?;
+    let slices = ["-nkube-system", "endpointslices", "-lkubernetes.io/service-name=kube-dns"];
+    cluster.wait_value(&slices, "{..addresses[*]}:{..ports[0].port}", &server, 120)?;
+    cluster.exec("client", &["nslookup", "-type=a", "hello.default.svc.cluster.local", &server])?;
+    wait::until(Duration::from_secs(60), "a Service answers by its name", || {
         let page = cluster.exec("client", &["timeout", "3", "wget", "-q", "-O-", "http://hello/"])?;
         ensure!(page.starts_with("hello-"), "{page}");
         Ok(())
