@@ -15,6 +15,9 @@ const UNFINISHED: &str = ".tmp";
 
 /// Looks at the log of every running container once.
 pub async fn all(context: &Context, workers: &Workers) {
+    if !context.cri.can_reopen_logs() {
+        return;
+    }
     let (max_bytes, max_files) = (context.settings.config.container_log_max_size, context.settings.config.container_log_max_files);
     for shared in workers.all() {
         for record in shared.runtime().containers.iter().filter(|record| record.is_running() && !record.log_path.is_empty()) {

@@ -101,7 +101,7 @@ async fn environment_and_volumes(node: &Node) {
         json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"key": "value", "other": "x"}}),
     );
     node.api.put("/api/v1/namespaces/default/secrets/sec", json!({"apiVersion": "v1", "kind": "Secret", "data": {"pw": "aHVudGVy"}}));
-    let script = "env; cat /conf/key /sec/pw /down/name /token/token; echo; stat -L -c %a /token/token; cat /etc/hosts /etc/resolv.conf; hostname; cat /sub/key; mount | grep ' /mem '; sleep 1000";
+    let script = "env; cat /conf/nested/pw /conf/key /sec/pw /down/name /token/token; echo; stat -L -c %a /token/token; cat /etc/hosts /etc/resolv.conf; hostname; cat /sub/key; mount | grep ' /mem '; sleep 1000";
     node.create_pod("vols", json!({
         "serviceAccountName": "default", "hostname": "h", "subdomain": "s", "hostAliases": [{"ip": "1.2.3.4", "hostnames": ["alias"]}],
         "securityContext": {"runAsUser": 33}, "terminationGracePeriodSeconds": 1,
@@ -112,7 +112,8 @@ async fn environment_and_volumes(node: &Node) {
                 {"name": "M", "valueFrom": {"resourceFieldRef": {"resource": "limits.memory"}}}],
             "envFrom": [{"prefix": "X_", "configMapRef": {"name": "conf"}}],
             "volumeMounts": [{"name": "conf", "mountPath": "/conf"}, {"name": "sec", "mountPath": "/sec"}, {"name": "down", "mountPath": "/down"},
-                {"name": "tok", "mountPath": "/token"}, {"name": "mem", "mountPath": "/mem"}, {"name": "conf", "mountPath": "/sub/key", "subPath": "key"}]}],
+                {"name": "tok", "mountPath": "/token"}, {"name": "mem", "mountPath": "/mem"}, {"name": "conf", "mountPath": "/sub/key", "subPath": "key"},
+                {"name": "sec", "mountPath": "/conf/nested"}]}],
         "volumes": [{"name": "conf", "configMap": {"name": "conf"}}, {"name": "sec", "secret": {"secretName": "sec"}},
             {"name": "down", "downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}},
             {"name": "tok", "projected": {"sources": [{"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}}]}},
@@ -126,7 +127,7 @@ async fn environment_and_volumes(node: &Node) {
         assert!(log.lines().any(|found| found == line), "{line:?} is missing in {log}");
     }
     for part in [
-        "valuehuntervolst0ken",
+        "huntervaluehuntervolst0ken",
         "h.s.default.svc.cluster.local\th",
         "search default.svc.cluster.local svc.cluster.local cluster.local",
         "nameserver 10.96.0.10",
@@ -235,6 +236,8 @@ async fn failures(node: &Node) {
             .await;
         assert_eq!(status["phase"], if name == "nocmd" { status["phase"].as_str().unwrap() } else { "Pending" }, "{name}");
     }
+    let logs = format!("logs/pods/default_never_{}/a", node.pod("never")["metadata"]["uid"].as_str().unwrap());
+    assert!(node.containerd.dir.join(logs).is_dir(), "the log directory exists before the runtime is called");
     for name in ["nopull", "never", "badname", "noconf", "nocmd"] {
         node.api.delete(&Node::pod_path(name), 1);
     }

@@ -260,7 +260,10 @@ fn target_id(pod: &Pod, slot: Slot, runtime: &RuntimePod) -> Result<Option<Strin
 pub async fn make_pod_dirs(context: &Context, pod: &Pod) -> Result<(), String> {
     let root = crate::paths::pod(&context.settings.root_dir, uid(pod));
     let mut folders: Vec<PathBuf> = ["volumes", "plugins", "containers"].map(|folder| root.join(folder)).into();
-    folders.push(sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod));
+    // containerd creates a container's log directory itself; CRI-O and cri-dockerd do not.
+    let (logs, ephemeral) = (sandbox_config::log_directory(&context.settings.config.pod_logs_dir, pod), super::ephemeral_containers(pod));
+    let containers = super::init_containers(pod).iter().chain(super::regular_containers(pod)).chain(&ephemeral);
+    folders.extend(containers.map(|container| logs.join(&container.name)));
     let make = |path: &PathBuf| crate::files::create_dir(path).map_err(|error| format!("mkdir {}: {error}", path.display()));
     let order = StopOrder::of(pod);
     run_blocking(move || {

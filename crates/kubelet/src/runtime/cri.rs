@@ -335,6 +335,11 @@ impl Cri {
         self.version.name == "containerd" && self.version.version.trim_start_matches('v').starts_with("1.6.")
     }
 
+    /// Docker rotates logs itself, and cri-dockerd refuses to reopen one.
+    pub fn can_reopen_logs(&self) -> bool {
+        self.version.name != "docker"
+    }
+
     pub async fn image(&self, name: &str) -> Result<Option<pb::Image>, CriError> {
         let image = Some(pb::ImageSpec { image: name.to_owned(), ..Default::default() });
         Ok(self.call("image_status", self.timeout, ask(&self.images, pb::ImageStatusRequest { image, verbose: false })).await?.image)

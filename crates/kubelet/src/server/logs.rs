@@ -1,6 +1,7 @@
 //! Container logs in CRI's format: `TIME STREAM TAG TEXT`, one record a line, tag `P` for a part of a longer line. Reads, filters, follows
-//! (pkg/kubelet/kuberuntime/logs).
+//! (pkg/kubelet/kuberuntime/logs). Docker's JSON lines are read too.
 
+use std::borrow::Cow;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -67,23 +68,45 @@ impl LogOptions {
 }
 
 /// One record of a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     time: &'a str,
     pub stream: &'a str,
     /// The line goes on in the next record.
     pub partial: bool,
-    pub text: &'a [u8],
+    pub text: Cow<'a, [u8]>,
 }
 
-/// `line` without its newline; `None` when it is not in CRI's format.
+/// `line` without its newline; `None` when it is in neither format.
 pub fn parse(line: &[u8]) -> Option<Record<'_>> {
+    if line.starts_with(b"{") {
+        return parse_docker(line);
+    }
     let mut parts = line.splitn(4, |byte| *byte == b' ');
     let time = std::str::from_utf8(parts.next()?).ok()?;
     let stream = std::str::from_utf8(parts.next()?).ok()?;
     // Tags are a list by colons; the first one tells whether the line goes on.
     let tag = parts.next()?;
-    Some(Record { time, stream, partial: tag.split(|byte| *byte == b':').next() == Some(b"P"), text: parts.next().unwrap_or_default() })
+    Some(Record {
+        time,
+        stream,
+        partial: tag.split(|byte| *byte == b':').next() == Some(b"P"),
+        text: parts.next().unwrap_or_default().into(),
+    })
+}
+
+/// A line of Docker's `json-file` log driver.
+fn parse_docker(line: &[u8]) -> Option<Record<'_>> {
+    #[derive(serde::Deserialize)]
+    struct Entry<'a> {
+        log: String,
+        stream: &'a str,
+        time: &'a str,
+    }
+    let Entry { log, stream, time } = serde_json::from_slice(line).ok()?;
+    let mut text = log.into_bytes();
+    let partial = text.pop_if(|byte| *byte == b'\n').is_none();
+    Some(Record { time, stream, partial, text: text.into() })
 }
 
 /// Turns records into what the client sees, within its limits.
@@ -121,7 +144,7 @@ impl<'a> Writer<'a> {
             self.push(record.time.as_bytes());
             self.push(b" ");
         }
-        self.push(record.text);
+        self.push(&record.text);
         if !record.partial {
             self.push(b"\n");
         }
@@ -367,6 +390,13 @@ mod tests {
         assert_eq!(receive.recv().await.unwrap(), "new\n");
         running.store(false, std::sync::atomic::Ordering::SeqCst);
         task.await.unwrap().unwrap();
+    }
+
+    #[test]
+    fn docker_records_equal_cri_records() {
+        assert_eq!(parse(br#"{"log":"a \u003c b\n","stream":"stderr","time":"T"}"#), parse(b"T stderr F a < b"));
+        assert_eq!(parse(br#"{"log":"part","stream":"stdout","attrs":{},"time":"T"}"#), parse(b"T stdout P part"));
+        assert_eq!(parse(br#"{"log":"cut off in the"#), None);
     }
 
     #[test]

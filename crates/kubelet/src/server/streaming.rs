@@ -101,7 +101,7 @@ async fn connect(url: &str, mut request: Request<Incoming>) -> Result<Response<B
 
 /// The answer of the runtime's streaming server at `url` to a request without a body.
 pub async fn ask(url: &str, method: &Method, headers: &HeaderMap) -> Result<Response<Incoming>, String> {
-    let uri: Uri = url.parse().map_err(|error| format!("the runtime's streaming address {url:?}: {error}"))?;
+    let uri: Uri = with_scheme(url).parse().map_err(|error| format!("the runtime's streaming address {url:?}: {error}"))?;
     let authority = uri.authority().ok_or_else(|| format!("the runtime's streaming address {url:?} has no host"))?.clone();
     if uri.scheme_str() != Some("http") {
         return Err(format!("the runtime's streaming address {url:?} is not http; turn TLS of its streaming server off"));
@@ -123,6 +123,11 @@ pub async fn ask(url: &str, method: &Method, headers: &HeaderMap) -> Result<Resp
     sender.send_request(onward).await.map_err(|error| error.to_string())
 }
 
+/// cri-dockerd returns `//[::]:PORT/PATH`. That listener is dual-stack, and the host may have no IPv6 loopback address.
+fn with_scheme(url: &str) -> String {
+    url.strip_prefix("//").map_or_else(|| url.to_owned(), |rest| format!("http://{}", rest.replacen("[::]", "127.0.0.1", 1)))
+}
+
 /// What the two ends of the upgrade must tell each other; credentials stay here.
 fn passed_on(headers: &HeaderMap) -> HeaderMap {
     let wanted = |name: &str| {
@@ -134,6 +139,13 @@ fn passed_on(headers: &HeaderMap) -> HeaderMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_streaming_url_may_omit_its_scheme() {
+        assert_eq!(with_scheme("//[::]:4000/cri/exec/a"), "http://127.0.0.1:4000/cri/exec/a");
+        assert_eq!(with_scheme("//[::1]:4000/a"), "http://[::1]:4000/a");
+        assert_eq!(with_scheme("https://node:4000/a"), "https://node:4000/a");
+    }
 
     #[test]
     fn streams_of_a_query() {

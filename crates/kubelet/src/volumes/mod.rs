@@ -7,6 +7,7 @@ pub mod claim;
 pub mod empty_dir;
 pub mod exclusive;
 pub mod host_path;
+mod nested;
 mod nfs;
 pub mod owner;
 pub mod payload;
@@ -116,7 +117,8 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
             job => job,
         };
         let timer = Timer { plugin: plugin(context, pod, volume), meters: context.cri.meters.clone(), took: start.elapsed() };
-        (volume.name.clone(), job, timer)
+        let mount_points = if matches!(job, Ok(Job::Files { .. })) { nested::mount_points(pod, &volume.name) } else { Vec::new() };
+        (volume.name.clone(), job, mount_points, timer)
     }))
     .await;
     if jobs.is_empty() {
@@ -130,9 +132,13 @@ pub async fn set_up(context: &Context, pod: &Pod, before: &Mounted) -> (Mounted,
         spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref()) == Some("OnRootMismatch");
     crate::run_blocking(move || {
         let mut errors = Vec::new();
-        for (name, job, mut timer) in jobs {
+        for (name, job, mount_points, mut timer) in jobs {
             let start = base::clock::monotonic();
-            let mounted = job.and_then(|job| run(&root, &pod_uid, &name, job, fs_group, on_mismatch));
+            let mounted = job.and_then(|job| run(&root, &pod_uid, &name, job, fs_group, on_mismatch)).and_then(|mounted| {
+                nested::create(&mounted.path, &mount_points)
+                    .map_err(|error| format!("unable to create nested volume mountpoints: {error}"))?;
+                Ok(mounted)
+            });
             timer.took += start.elapsed();
             timer.end(mounted.is_ok());
             match mounted {
