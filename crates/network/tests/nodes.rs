@@ -228,6 +228,9 @@ fn other_firewalls_get_an_exception() {
     node.apply(&[0, 1]);
     node.add_pod();
     serve(&lab.outside);
+    // Port 30080 acts as a NodePort with a remote endpoint. Port 30081 is forwarded by other software.
+    node.sh("nft 'table ip kube-proxy { chain pre { type nat hook prerouting priority -100; tcp dport 30080 meta mark set 0x4000; \
+         tcp dport { 30080, 30081 } dnat to 192.0.2.9:80; }; chain post { type nat hook postrouting priority 100; ct status dnat masquerade; }; }'");
     let firewalls = [
         ("iptables-nft -P FORWARD DROP", "chain FORWARD", "nft delete table ip filter"),
         (
@@ -256,14 +259,16 @@ fn other_firewalls_get_an_exception() {
         assert!(obstacles(&node.net, Mode::Look).unwrap()[0].exception.is_err(), "{raise}");
         node.apply(&[0, 1]);
         assert_eq!(ask(&node.pod, "192.0.2.9:80"), "192.0.2.1", "{raise}");
+        assert_eq!(ask(&lab.outside, "192.0.2.1:30080"), "192.0.2.1", "{raise}");
+        assert_ne!(ask_for(&lab.outside, "192.0.2.1:30081", short), "192.0.2.1", "{raise}");
         let found = obstacles(&node.net, Mode::Look).unwrap();
         assert_eq!(found.iter().map(|o| o.exception.clone()).collect::<Vec<_>>(), [Ok(place.to_owned())], "{raise}");
         // nft does not print comments of iptables.
         let list = "if nft list table ip filter >&2; then iptables-nft -S; else nft list ruleset; fi; iptables-legacy -S";
         let exceptions = |host: &ScratchNetns| host.run("sh", &["-ec", list]).matches("oxikube-pods").count();
-        assert_eq!(exceptions(&node.host), 2, "{raise}");
+        assert_eq!(exceptions(&node.host), 4, "{raise}");
         node.apply(&[0, 1]);
-        assert_eq!(exceptions(&node.host), 2, "once is enough: {raise}");
+        assert_eq!(exceptions(&node.host), 4, "once is enough: {raise}");
         network::firewall::remove(&node.net).unwrap();
         assert_eq!(exceptions(&node.host), 0, "{raise}");
         node.sh(end);

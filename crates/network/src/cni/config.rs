@@ -82,7 +82,8 @@ pub fn parse(stdin: &[u8]) -> Result<NetConf, (String, CniError)> {
         Err(e) => return fail("1.1.0", code::DECODE, format!("the network configuration on standard input is not JSON: {e}")),
     };
     let version = value.get("cniVersion").and_then(Value::as_str).unwrap_or("0.2.0").to_owned();
-    if !VERSIONS.contains(&version.as_str()) {
+    let is_legacy_loopback = version == super::loopback::LEGACY_VERSION && value.get("type").is_some_and(|kind| kind == "loopback");
+    if !VERSIONS.contains(&version.as_str()) && !is_legacy_loopback {
         let message = format!("cniVersion {version} is not supported; supported: {}", VERSIONS.join(", "));
         return fail("1.1.0", code::INCOMPATIBLE_VERSION, message);
     }

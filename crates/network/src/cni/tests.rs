@@ -36,6 +36,11 @@ fn bad_input_is_an_error_with_the_specified_code() {
 }
 
 #[test]
+fn loopback_accepts_the_version_that_cri_dockerd_uses() {
+    assert_eq!(call("DEL", r#"{"cniVersion":"0.2.0","name":"cni-loopback","type":"loopback"}"#), (0, Value::Null));
+}
+
+#[test]
 fn names_from_the_runtime_are_checked() {
     let check = |id: &str, ifname: &str, valid: bool| {
         assert_eq!(config::valid_attachment(id, ifname).is_ok(), valid, "{id} {ifname}");

@@ -20,6 +20,9 @@ use crate::BRIDGE;
 /// Comments of our rules.
 const PODS: &str = "oxikube-pods";
 const SERVICES: &str = "oxikube-services";
+/// kube-proxy's default mark for masquerading. A NodePort connection to a pod on another node never crosses the bridge: its first packet has this
+/// mark, and the later ones have both addresses translated.
+const MASQUERADE: &str = "0x4000";
 /// Tables whose owners accept what is not theirs, and our own.
 const HARMLESS: [&str; 5] = ["docker-bridges", "kube-proxy", "oxikube-policy", crate::plan::TABLE, crate::cni::ports::TABLE];
 
@@ -209,7 +212,15 @@ fn trusted(net: &dyn Net, mode: Mode) -> Result<String, String> {
 /// What a base chain must accept: all that pods send or get, and of what they send to the node itself only what goes to a service.
 fn accepted(hook: Hook) -> (&'static str, Vec<String>) {
     match hook {
-        Hook::Forward => (PODS, vec![format!("iifname \"{BRIDGE}\" accept"), format!("oifname \"{BRIDGE}\" accept")]),
+        Hook::Forward => (
+            PODS,
+            vec![
+                format!("iifname \"{BRIDGE}\" accept"),
+                format!("oifname \"{BRIDGE}\" accept"),
+                format!("ct status dnat meta mark & {MASQUERADE} != 0 accept"),
+                "ct status dnat ct status snat accept".into(),
+            ],
+        ),
         Hook::Input => (SERVICES, vec![format!("iifname \"{BRIDGE}\" ct status dnat accept")]),
     }
 }
@@ -313,8 +324,14 @@ impl Iptables {
 
     fn exception(&self, net: &dyn Net, mode: Mode, hook: Hook, base: &'static str, rules: &Rules) -> Result<String, String> {
         let (chain, at_end) = self.place(hook, base, rules);
+        let mark = format!("{MASQUERADE}/{MASQUERADE}");
         let wanted: &[&[&str]] = match hook {
-            Hook::Forward => &[&["-i", BRIDGE, "-m", "comment", "--comment", PODS], &["-o", BRIDGE, "-m", "comment", "--comment", PODS]],
+            Hook::Forward => &[
+                &["-i", BRIDGE, "-m", "comment", "--comment", PODS],
+                &["-o", BRIDGE, "-m", "comment", "--comment", PODS],
+                &["-m", "conntrack", "--ctstate", "DNAT", "-m", "mark", "--mark", &mark, "-m", "comment", "--comment", PODS],
+                &["-m", "conntrack", "--ctstate", "DNAT", "-m", "conntrack", "--ctstate", "SNAT", "-m", "comment", "--comment", PODS],
+            ],
             Hook::Input => &[&["-i", BRIDGE, "-m", "conntrack", "--ctstate", "DNAT", "-m", "comment", "--comment", SERVICES]],
         };
         for rule in wanted {
