@@ -51,7 +51,8 @@ impl Settings {
             "networking": { "dnsDomain": config.service_dns_domain, "podSubnet": config.pod_network_cidr, "serviceSubnet": config.service_cidr },
         });
         Ok(json!({
-            "ClusterConfiguration": format!("{kubeadm:#}\n"),
+            // Not JSON: Calico searches the text for `podSubnet: CIDR`.
+            "ClusterConfiguration": yaml::text(&kubeadm).map_err(anyhow::Error::msg)?,
             "clusterID": node.identity.cluster_id,
             "podNetwork": config.network,
             "storePorts": json!({ "etcd_client_port": config.etcd_client_port, "etcd_peer_port": config.etcd_peer_port }).to_string(),
@@ -151,6 +152,15 @@ async fn inspect(Believed { endpoint, ca_pem, credentials }: Believed, new_name:
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pod_cidr_is_a_plain_yaml_line() {
+        for (pods, services) in [("10.244.0.0/16", "10.96.0.0/16"), ("10.244.0.0/16,fd00:1::/56", "10.96.0.0/16,fd00:2::/112")] {
+            let node = Installation::example("/".as_ref(), &format!("pod-network-cidr: {pods}\nservice-cidr: {services}"));
+            let data = Settings::encode(&node).unwrap();
+            assert!(data["ClusterConfiguration"].as_str().unwrap().contains(&format!(" podSubnet: {pods}\n")), "{data}");
+        }
+    }
 
     #[test]
     fn nodes_receive_shared_settings_and_no_component_flags() {
