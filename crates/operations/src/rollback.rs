@@ -40,7 +40,10 @@ pub async fn run(layout: &Layout, dry_run: bool) -> Result<()> {
                 exchange(&previous, &own)?;
                 say!("Restored the previous binary to {}.", own.display());
             }
-            Step::Stop => _ = unit::stop(&node.layout, STOP_TIMEOUT).await?,
+            Step::Stop => {
+                unit::stop(&node.layout, STOP_TIMEOUT).await?;
+                steps::standard_paths::withdraw_for_rollback(&node.layout);
+            }
             Step::RemovePrivateKubeconfigs => trash::remove(&node.layout.private_kubeconfigs())?,
             Step::Start => {
                 let mut start = Command::new(&own);
