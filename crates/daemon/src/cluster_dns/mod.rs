@@ -50,5 +50,9 @@ async fn switch(node: &Installation, admin: &Client, was_replaced: Option<bool>,
         objects::ensure(admin, node).await?;
     }
     // Ours go before the user's are ready, because those may have an anti-affinity to the label.
-    if pods::are_needed(node) && !is_replaced { pods::deploy(admin, node).await } else { pods::remove(admin).await }
+    if pods::are_needed(node) && !is_replaced {
+        pods::deploy(admin, node, was_replaced == Some(true)).await
+    } else {
+        pods::remove(admin).await
+    }
 }

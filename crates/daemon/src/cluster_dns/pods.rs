@@ -16,7 +16,7 @@ use node_runtime::runtime::Runtime;
 use node_state::Installation;
 use node_state::config::Addon;
 use node_state::report::{Readiness, Report};
-use serde_json::json;
+use serde_json::{Value, json};
 use steps::objects::apply;
 use tokio::sync::watch;
 
@@ -27,19 +27,33 @@ const NAME: &str = "oxikube-dns";
 pub const LABEL: &str = "oxikube.io/built-in";
 /// On nodes that have the pods' image. The value identifies the binary in it.
 const IMAGE_LABEL: &str = "oxikube.io/dns-image";
+/// As the DaemonSet's node selector, it keeps the pods off all nodes.
+const OPT_IN_LABEL: &str = "oxikube.io/dns-pod";
 
 pub fn are_needed(node: &Installation) -> bool {
     node.config.has_external_cni() && node.config.has(Addon::Coredns)
 }
 
-pub async fn deploy(admin: &Client, node: &Installation) -> Result<()> {
+/// The operator turns the pods off and on with the selector. Workloads that have been using the nodes' DNS may have policies that allow
+/// only that, in kinds that only the plugin understands, so their cluster starts with the pods off.
+async fn node_selector(admin: &Client, follows_other_pods: bool) -> Result<Option<Value>> {
+    if let Some(set) = Api::<DaemonSet>::namespaced(admin.clone(), NAMESPACE).get_opt(NAME).await? {
+        return Ok(set.spec.and_then(|spec| spec.template.spec?.node_selector).map(|selector| json!(selector)));
+    }
+    let workloads = ListParams::default().fields("spec.hostNetwork=false,status.phase!=Pending").limit(1);
+    let is_safe = follows_other_pods || Api::<Pod>::all(admin.clone()).list(&workloads).await?.items.is_empty();
+    Ok((!is_safe).then(|| json!({ OPT_IN_LABEL: "true" })))
+}
+
+/// `follows_other_pods`: the user's own DNS has just been removed.
+pub async fn deploy(admin: &Client, node: &Installation, follows_other_pods: bool) -> Result<()> {
     let server = std::net::SocketAddr::new(node.networking().service_addresses(1)?[0], 443);
     let (mut spec, kubeconfig) = kubeadm::dns_pod(NAME, &server.to_string(), &node.config.service_dns_domain)?;
     let terms = json!([{ "matchExpressions": [{ "key": IMAGE_LABEL, "operator": "Exists" }] }]);
     spec["affinity"] = json!({ "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": terms } } });
-    // Left to the operator, who can turn the pods off with it.
     if let Some(fields) = spec.as_object_mut() {
         fields.remove("nodeSelector");
+        fields.extend(node_selector(admin, follows_other_pods).await?.map(|selector| ("nodeSelector".into(), selector)));
     }
     let container = &mut spec["containers"][0];
     // Requests would preempt workloads when a full node is upgraded. No registry has the image.

@@ -73,6 +73,7 @@ pub fn run(binary: &Path) -> Result<()> {
     let told = cluster.start(&["--network=none"])?;
     ensure!(told.contains("The node becomes Ready when a pod network is installed") && !told.contains("node Ready"), "{told}");
     a_network_of_others(&cluster).with_context(|| cluster.log_tail(30))?;
+    workloads_keep_the_dns_of_the_nodes(&cluster).with_context(|| cluster.log_tail(30))?;
     let shown = |folder: &str| output(cluster.host.command("ls").arg(folder));
     ensure!(shown("/opt/cni/bin")?.contains("loopback"), "what others call and do not bring is lent");
     // As plugins that ask the API server.
@@ -110,4 +111,23 @@ fn a_network_of_others(cluster: &Cluster) -> Result<()> {
         ensure!(page.starts_with("hello-"), "{page}");
         Ok(())
     })
+}
+
+/// Without the DaemonSet, the cluster is like one of 0.3.0, whose policies can only have allowed the nodes' DNS port.
+fn workloads_keep_the_dns_of_the_nodes(cluster: &Cluster) -> Result<()> {
+    let slices = ["-nkube-system", "endpointslices", "-lkubernetes.io/service-name=kube-dns"];
+    cluster.kubectl(&["-nkube-system", "delete", "daemonset/oxikube-dns"])?;
+    for verbosity in ["v=1", "v=2"] {
+        cluster.start(&["--kubelet-arg", verbosity])?;
+        cluster.wait_value(&["-nkube-system", "daemonset/oxikube-dns"], "{.spec.template.spec.nodeSelector.*}", "true", 30)?;
+        cluster.wait_value(&slices, "{..ports[0].port}", "10053", 60)?;
+    }
+    cluster.kubectl(&[
+        "-nkube-system",
+        "patch",
+        "daemonset/oxikube-dns",
+        "-p",
+        r#"{"spec":{"template":{"spec":{"nodeSelector":null}}}}"#,
+    ])?;
+    cluster.wait_value(&slices, "{..ports[0].port}", "53", 120)
 }
