@@ -90,9 +90,12 @@ pub struct JsonPatch {
     pub patch: String,
 }
 
-/// kind ignores further documents.
+/// kind does not read further documents, so people keep notes there that are not YAML.
 fn first_document(text: &str) -> Result<Value, yaml::Error> {
-    yaml::documents(text, yaml::Dialect::Typed)?.into_iter().find(|document| !document.value.is_null()).unwrap_or_default().strict()
+    let first = |text| yaml::documents(text, yaml::Dialect::Typed).map(|all| all.into_iter().find(|document| !document.value.is_null()));
+    // The first marker may open the document.
+    let before_marker = || text.match_indices("\n---").take(2).find_map(|(at, _)| first(&text[..=at]).ok()?);
+    first(text).or_else(|error| before_marker().map(Some).ok_or(error))?.unwrap_or_default().strict()
 }
 
 /// Whether this is kind's file, as opposed to one of `oxikube up`.

@@ -34,6 +34,9 @@ pub fn translate(cluster: &Cluster, spec: &mut RealSpec, findings: &mut Findings
             findings.warn(FIELD, "SystemdCgroup has no effect: nodes have no systemd");
         }
     }
+    for pointer in node_runtime::containerd::MANAGED.iter().filter(|pointer| config.pointer(pointer).is_some()) {
+        findings.refuse(FIELD, format!("{} is managed by oxikube", pointer[1..].replace('/', ".")));
+    }
     if !leaves("", &config).is_empty() {
         spec.containerd_config = findings.check(FIELD, toml::to_string(&config));
     }

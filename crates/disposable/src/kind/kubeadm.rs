@@ -156,8 +156,28 @@ pub fn node(documents: &Value, kind: &'static str, values: &mut Values, findings
     }
     values.set("kubelet-arg", json!(document.flags::<kubelet::Options>("/nodeRegistration/kubeletExtraArgs", "kubelet-arg")));
     document.refuse_the_rest();
-    pass_through(Document::new(documents, KUBELET, findings), "kubelet.config.k8s.io/v1beta1", values);
+    let mut document = Document::new(documents, KUBELET, findings);
+    check_kubelet(&mut document);
+    pass_through(document, "kubelet.config.k8s.io/v1beta1", values);
     labels
+}
+
+/// kubeadm drops an unknown field with a warning, so files that work with kind have misspelt ones.
+fn check_kubelet(document: &mut Document<'_>) {
+    for (field, value) in document.fields.as_object().cloned().unwrap_or_default() {
+        let name = document.name(&format!("/{field}"));
+        match kubelet::Given::of(&json!({ &field: value })) {
+            Ok(_) if field == "serverTLSBootstrap" && value == true => {
+                document.findings.warn(&name, "there is no CSR to approve: the cluster's CA signs every kubelet's certificate");
+            }
+            Ok(_) => {}
+            Err(error) if error.to_string().ends_with(&format!("unknown field {field:?}")) => {
+                document.findings.warn(&name, "is unknown, and ignored as in kubeadm");
+                document.fields.as_object_mut().and_then(|fields| fields.remove(&field));
+            }
+            Err(error) => document.findings.refuse(&name, error),
+        }
+    }
 }
 
 /// `oxikube up` reads these kinds itself, and names the fields that it cannot honour.

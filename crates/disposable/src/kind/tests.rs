@@ -52,6 +52,8 @@ fn view(Translation { spec, .. }: Translation) -> Value {
 const TRANSLATED: &[(&str, &str, &str)] = &[
     ("", "/context", "kind-kind"),
     ("name: e2e-1.36", "/context", "kind-e2e-1.36"),
+    ("name: a\n---\n[notes: 'and more", "/context", "kind-a"),
+    ("kind: KubeletConfiguration, maxPodz: 9", "/control-plane/KubeletConfiguration/maxPodz", "null"),
     ("nodes:\nnetworking:\nfeatureGates:", "/api", "127.0.0.1:0"),
     ("", "/control-plane/node-taint", "null"),
     ("nodes: [{}, {role: worker}]", "/control-plane/node-taint", "['node-role.kubernetes.io/control-plane:NoSchedule']"),
@@ -122,6 +124,8 @@ fn refusals_name_the_field() {
         ("kind: ClusterConfiguration, etcd: {external: {endpoints: [a]}}", "ClusterConfiguration.etcd.external.endpoints"),
         ("kind: InitConfiguration, patches: {directory: /a}", "InitConfiguration.patches.directory"),
         ("kind: [", "kubeadmConfigPatches[0]"),
+        ("kind: KubeletConfiguration, maxPods: many", "KubeletConfiguration.maxPods"),
+        ("[grpc]\naddress = '/a'", "containerdConfigPatches: grpc.address"),
         ("[broken", "containerdConfigPatches[0]"),
     ];
     for (body, expected) in cases {
@@ -134,6 +138,8 @@ fn refusals_name_the_field() {
 fn fields_without_an_effect_warn() {
     let cases = [
         ("kind: ClusterConfiguration, imageRepository: a", "imageRepository"),
+        ("kind: KubeletConfiguration, maxPodz: 9", "maxPodz"),
+        ("kind: KubeletConfiguration, serverTLSBootstrap: true", "no CSR"),
         ("kind: ClusterConfiguration, apiVersion: kubeadm.k8s.io/v1beta2, a: b", "v1beta2"),
         ("nodes: [{}, {role: worker, kubeadmConfigPatches: ['kind: InitConfiguration']}]", "nodes[1].kubeadmConfigPatches[0]"),
         ("[CRI.containerd.runtimes.runc.options]\nSystemdCgroup = true", "SystemdCgroup"),

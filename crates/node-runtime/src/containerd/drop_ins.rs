@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::config::{ConfigError, read_toml};
 
 /// Settings that the kubelet, the pod network and `down` depend on.
-const MANAGED: &[&str] = &["/root", "/state", "/imports", "/grpc/address", "/plugins/io.containerd.grpc.v1.cri/cni/conf_dir"];
+pub const MANAGED: &[&str] = &["/root", "/state", "/imports", "/grpc/address", "/plugins/io.containerd.grpc.v1.cri/cni/conf_dir"];
 /// Keys that 2.x renames when it migrates the file.
 const RENAMED: &[&str] = &["sandbox_image", "sandbox_mode"];
 

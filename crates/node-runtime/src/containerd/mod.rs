@@ -19,6 +19,7 @@ use node_state::layout::{Layout, NetworkFolders};
 
 use self::config::Generated;
 pub use self::config::{ConfigError, Settings};
+pub use self::drop_ins::MANAGED;
 pub use self::proxy::Proxy;
 pub use self::registries::{has_rewrites, tls_files};
 pub use self::rewrite::serve_rewrites;
