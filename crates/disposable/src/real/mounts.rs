@@ -42,6 +42,11 @@ fn create_mount_point(path: &Path, is_directory: bool) -> io::Result<()> {
     Ok(())
 }
 
+fn clone_tree(path: &Path) -> Result<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
+    mount::open_tree(CWD, path, flags).with_context(|| format!("cannot mount {}", path.display()))
+}
+
 /// A user's mount. It is opened before the root directory changes and attached afterwards, so that symbolic links resolve on the right side.
 pub struct Detached<'a> {
     mount: &'a Mount,
@@ -51,9 +56,7 @@ pub struct Detached<'a> {
 
 impl<'a> Detached<'a> {
     pub fn open(mount: &'a Mount) -> Result<Self> {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
-        let tree = mount::open_tree(CWD, &mount.host, flags).with_context(|| format!("cannot mount {}", mount.host.display()))?;
-        Ok(Self { mount, tree, is_directory: mount.host.is_dir() })
+        Ok(Self { mount, tree: clone_tree(&mount.host)?, is_directory: mount.host.is_dir() })
     }
 
     pub fn attach(self) -> Result<()> {
@@ -76,7 +79,7 @@ impl<'a> Detached<'a> {
         );
         match create_mount_point(path, self.is_directory) {
             Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {
-                overlay(path.ancestors().find(|directory| directory.exists()).unwrap_or(path))?;
+                overlay(&path.ancestors().find(|directory| directory.exists()).unwrap_or(path).canonicalize()?)?;
                 create_mount_point(path, self.is_directory)?;
             }
             created => created?,
@@ -90,5 +93,15 @@ fn overlay(directory: &Path) -> Result<()> {
     let layer = format!("/run/overlays/{:016x}", rand::random::<u64>());
     ["upper", "work"].iter().try_for_each(|name| create_mount_point(&Path::new(&layer).join(name), true))?;
     let options = std::ffi::CString::new(format!("lowerdir={},upperdir={layer}/upper,workdir={layer}/work", directory.display()))?;
-    Ok(mount::mount("overlay", directory, "overlay", MountFlags::empty(), options.as_c_str())?)
+    // An overlay shows none of the mounts in its lower directory, so they are mounted again on top.
+    let mut points = host::mounts::below(directory)?;
+    points.retain(|point| point != directory && point.exists());
+    points.sort();
+    points.dedup_by(|inner, outer| inner.starts_with(outer));
+    let trees = points.iter().map(|point| clone_tree(point)).collect::<Result<Vec<_>>>()?;
+    mount::mount("overlay", directory, "overlay", MountFlags::empty(), options.as_c_str())?;
+    for (tree, point) in trees.iter().zip(&points) {
+        mount::move_mount(tree, "", CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    }
+    Ok(())
 }

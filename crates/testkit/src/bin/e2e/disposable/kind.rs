@@ -37,6 +37,8 @@ nodes:
   extraMounts:
   - {hostPath: ./site, containerPath: /site}
   - {hostPath: kind.yaml, containerPath: /usr/share/oxikube-test/kind.yaml, readOnly: true}
+  # Making room for this one must not hide the previous one.
+  - {hostPath: ./site, containerPath: /usr/test-oxikube}
 "#;
 /// Logs its start to a volume, copies that to the host's directory, and logs SIGTERM.
 const WEB: &str = r#"
