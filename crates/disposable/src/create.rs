@@ -136,6 +136,11 @@ impl Attached {
             delete_or_warn(&cluster).await;
         }
     }
+
+    /// Reaps the supervisor, which would otherwise look alive to whoever watches its process ID.
+    pub async fn exited(&mut self) -> std::io::Result<std::process::ExitStatus> {
+        self.supervisor.wait().await
+    }
 }
 
 fn spawn_supervisor(cluster: &Cluster, log: File) -> Result<(Channel, Child)> {

@@ -31,7 +31,7 @@ pub async fn run(spec: Spec, program: &OsStr, arguments: &[OsString], umask: Mod
     let outcome = tokio::select! {
         signal = signals.next() => Ok(SIGNALED + signal.as_raw()),
         ready = attached.ready() => match ready.and_then(|()| command(&attached.cluster, program, umask)) {
-            Ok(mut command) => execute(command.args(arguments), &mut signals).await,
+            Ok(mut command) => execute(command.args(arguments), &mut signals, &mut attached).await,
             Err(error) => Err(error),
         },
     };
@@ -58,7 +58,7 @@ fn command(cluster: &Cluster, program: &OsStr, umask: Mode) -> Result<Command> {
     Ok(command)
 }
 
-async fn execute(command: &mut Command, signals: &mut Signals) -> Result<i32> {
+async fn execute(command: &mut Command, signals: &mut Signals, attached: &mut Attached) -> Result<i32> {
     let mut child = match command.spawn() {
         Ok(child) => child,
         Err(error) => {
@@ -66,10 +66,16 @@ async fn execute(command: &mut Command, signals: &mut Signals) -> Result<i32> {
             return Ok(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE });
         }
     };
+    let mut is_running = true;
     let status = loop {
         let signal = tokio::select! {
             status = child.wait() => break status?,
             signal = signals.next() => signal,
+            status = attached.exited(), if is_running => {
+                report(&format!("Warning: the cluster has exited before the command ({})", status?));
+                is_running = false;
+                continue;
+            }
         };
         // The terminal sends Ctrl-C to the command too, and test runners skip their cleanup on a second one.
         let is_delivered = signal == Signal::INT && is_in_foreground();

@@ -105,6 +105,10 @@ fn exit_codes(user: &User<'_>) -> Result<()> {
     ensure!(result.status.code() == Some(7) && result.stdout == b"pod/db\n4\n", "{result:?}");
     fails_with(user.run("cluster run --simulated -- ./absent"), "exit status: 127")?;
     fails_with(user.run("cluster run --from absent -- true"), "exit status: 125")?;
+    // The container image's entry point waits for the supervisor in this way.
+    let script = r#"pid=$(cat "$0/$OXIKUBE_CLUSTER/supervisor.pid") && kill -KILL "$pid" && timeout 30 tail -f --pid="$pid" /dev/null"#;
+    let result = user.oxikube("cluster run --simulated -- sh -c").arg(script).arg(user.clusters()).output()?;
+    ensure!(result.status.success() && String::from_utf8_lossy(&result.stderr).contains("the cluster has exited"), "{result:?}");
     nothing_is_left(user)
 }
 
