@@ -117,6 +117,8 @@ fn defaults(layout: &Layout, settings: &Settings) -> Value {
         "sandbox_image": image::PAUSE,
         "restrict_oom_score_adj": !may_lower_oom_score(),
         "enable_cdi": true,
+        // The default of containerd 2, and therefore of kind; k3s sets it too. Images that run without root rely on it to listen on port 80.
+        "enable_unprivileged_ports": true,
         "image_pull_with_sync_fs": true,
         "cni": cni(&settings.network),
         "registry": { "config_path": format!("{}:{}:/etc/containerd/certs.d", own_hosts.display(), generated_hosts.display()) },

@@ -225,6 +225,7 @@ fn security(cluster: &Cluster) -> Result<()> {
     ensure!(run("grep NoNewPrivs /proc/1/status")?.ends_with('1'), "no new privileges");
     ensure!(run("grep Seccomp: /proc/1/status")?.ends_with('2'), "a seccomp filter");
     ensure!(run("grep CapBnd /proc/1/status")?.ends_with("0000000000000400"), "one capability: {}", run("grep Cap /proc/1/status")?);
+    ensure!(run("cat /proc/sys/net/ipv4/ip_unprivileged_port_start")? == "0", "any user may listen on port 80");
     delete(cluster, &["secure"])
 }
 

@@ -135,7 +135,7 @@ configs:
     write(
         node,
         "config/containerd.d/10-test.toml",
-        format!("{CRI}\nmisspelt = 1\ncdi_spec_dirs = [{cdi:?}]\nenable_unprivileged_ports = true\n"),
+        format!("{CRI}\nmisspelt = 1\ncdi_spec_dirs = [{cdi:?}]\nenable_unprivileged_ports = false\n"),
     )
 }
 
@@ -177,7 +177,7 @@ fn every_source_works(node: &Cluster) -> Result<()> {
     all["spec"]["containers"] = images.into_iter().enumerate().map(container).collect();
     start_pods(node, &[all])?;
     let lowest_port = node.exec("all", &["/bin/busybox", "cat", "/proc/sys/net/ipv4/ip_unprivileged_port_start"])?;
-    ensure!(lowest_port.trim() == "0", "the drop-in applies: {lowest_port}");
+    ensure!(lowest_port.trim() == "1024", "the drop-in applies: {lowest_port}");
     Ok(())
 }
 
