@@ -205,6 +205,7 @@ impl Session {
     /// Any request: those that want another protocol have headers of their own.
     pub async fn ask(&self, request: Request<Body>) -> Result<Response<Body>> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let is_upgrade = request.headers().contains_key(header::UPGRADE);
         let response = self.insist(request).await?;
         for warning in response.headers().get_all(header::WARNING) {
             if let Some(text) = warning.to_str().ok().and_then(warning_text) {
@@ -218,6 +219,10 @@ impl Session {
         let body = response.into_body().collect().await.with_context(|| format!("reading the response to {path}"))?.to_bytes();
         Err(match serde_json::from_slice::<Status>(&body) {
             Ok(status) if !status.message.is_empty() => Refused(Box::new(status)).into(),
+            // The kubelet gives its reason as plain text.
+            _ if is_upgrade && !body.is_empty() => {
+                anyhow::anyhow!("unable to upgrade connection: {}", String::from_utf8_lossy(&body).trim())
+            }
             _ => Refused(Box::new(bare_refusal(code.as_u16(), &method, &path, &String::from_utf8_lossy(&body)))).into(),
         })
     }

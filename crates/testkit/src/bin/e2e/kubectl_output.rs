@@ -6,7 +6,11 @@ use testkit::Cluster;
 
 use crate::Test;
 
-pub const TESTS: &[Test] = &[("kubectl_output::control_characters", control_characters), ("kubectl_output::secret_values", secret_values)];
+pub const TESTS: &[Test] = &[
+    ("kubectl_output::control_characters", control_characters),
+    ("kubectl_output::secret_values", secret_values),
+    ("kubectl_output::why_exec_fails", why_exec_fails),
+];
 
 /// Standard output and error, whatever the exit code.
 pub fn printed(cluster: &Cluster, arguments: &str) -> Result<String> {
@@ -49,4 +53,12 @@ fn secret_values(cluster: &Cluster) -> Result<()> {
         ensure!(shown.contains(expected) && !shown.contains("hidden"), "{arguments}: {shown}");
     }
     cluster.kubectl(&["delete", "secret,role,rolebinding", "quoted"]).map(drop)
+}
+
+fn why_exec_fails(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl(&["run", "waiting", "--image=absent", "--image-pull-policy=Never"])?;
+    cluster.wait_value(&["pod/waiting"], "{..waiting.reason}", "ErrImageNeverPull", 60)?;
+    let shown = printed(cluster, "exec waiting -- true")?;
+    ensure!(shown.contains(r#"unable to upgrade connection: container not found ("waiting")"#), "{shown}");
+    cluster.kubectl(&["delete", "pod/waiting", "--now"]).map(drop)
 }
