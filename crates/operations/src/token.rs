@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use api::core::v1::ConfigMap;
+use client::{Api, Client};
+use kube::api::{Patch, PatchParams};
 use kubeadm::joining::cluster_info;
 use kubeadm::token::{Token, hash_of_authority, register};
 use kubeadm::{BootstrapToken, Span};
 use node_state::Installation;
+use serde_json::{Value, json};
 use steps::objects::apply;
 use steps::{credentials, ha_request, probe};
 
@@ -39,11 +43,22 @@ pub async fn join_command(node: &Installation, lifetime: Duration) -> Result<Str
     register(&client, &wanted).await?;
     let ca = pki::files::read_required(&node.layout.pki().join("ca.crt"))?;
     // Just after a start at a new address, cluster-info may still name the old one.
-    apply(&client, cluster_info(&node.endpoint()?, &ca)?).await?;
+    let info = cluster_info(&node.endpoint()?, &ca)?;
+    apply(&client, info.clone()).await?;
+    sign(&client, &info, &token).await?;
     let server = node.own_url()?;
     Ok(format!(
         "oxikube join {} --token {token} --discovery-token-ca-cert-hash {}",
         server.trim_start_matches("https://"),
         hash_of_authority(&ca)?
     ))
+}
+
+/// The bootstrap signer would do this, but it does not run during a leader election, and `join` would call the token unknown.
+async fn sign(client: &Client, info: &Value, token: &Token) -> Result<()> {
+    let kubeconfig = info["data"]["kubeconfig"].as_str().context("cluster-info has no kubeconfig")?;
+    let signature = pki::detached::sign(kubeconfig, &token.id, &token.secret);
+    let patch = Patch::Merge(json!({ "data": { format!("jws-kubeconfig-{}", token.id): signature } }));
+    Api::<ConfigMap>::namespaced(client.clone(), "kube-public").patch("cluster-info", &PatchParams::default(), &patch).await?;
+    Ok(())
 }

@@ -31,7 +31,8 @@ pub fn run(binary: &Path) -> Result<()> {
     let lans = Lans::new(2)?;
     let machine = |name: &str, lan, number| Ok::<_, anyhow::Error>(Cluster::on(TestHost::on_lan(name, &lans, lan, number)?, binary));
     let (mut first, near, far) = (machine("one", 0, 1)?, machine("near", 0, 2)?, machine("far", 1, 1)?);
-    let told = first.start(&RANGES)?;
+    // A join command must also work while no signer runs, as during a leader election.
+    let told = first.start(&[&RANGES[..], &["--kube-controller-manager-arg", "controllers=*,-bootstrap-signer-controller"]].concat())?;
     let line =
         told.lines().map(str::trim).find(|line| line.starts_with("oxikube join ")).with_context(|| format!("no line to join: {told}"))?;
     refusals(&near, line)?;
