@@ -225,9 +225,10 @@ runs() {
 }
 
 upgrade() {
-    local container
+    local container watchdog
     use_binary previous
     oxikube up --service --wait 300
+    watchdog=$(property WatchdogUSec)
     run_pod steady
     container=$(container_id steady)
     use_binary current
@@ -238,7 +239,7 @@ upgrade() {
     k create configmap upgraded
     oxikube rollback
     runs previous "$container"
-    prints '^(0|infinity)$' property WatchdogUSec
+    prints "^$watchdog$" property WatchdogUSec
     k get configmap upgraded
     oxikube rollback
     runs current "$container"
@@ -314,6 +315,29 @@ package_removal() {
     k get configmap kept
     systemctl stop containerd
     uninstall
+}
+
+# The standard socket is linked only without Docker and containerd.service, and `down` leaves theirs alone.
+standard_paths() {
+    local socket=/run/containerd/containerd.sock dockerd
+    dockerd=$(command -v dockerd)
+    systemctl stop docker.socket docker
+    reset
+    rm -f $socket
+    mv "$dockerd"{,.hidden}
+    cluster
+    run_pod paths
+    test -f /etc/cni/net.d/10-oxikube.conflist -a -x /opt/cni/bin/oxikube -a $socket -ef /run/oxikube/containerd.sock
+    mv "$dockerd"{.hidden,}
+    eventually not test -e $socket
+    systemctl start containerd
+    systemctl start docker
+    k exec paths -- true
+    oxikube down --delete-data
+    ctr version
+    docker info >/dev/null
+    systemctl stop docker.socket docker containerd
+    not test -e /etc/cni/net.d/10-oxikube.conflist -o -e /opt/cni/bin/oxikube
 }
 
 system_containerd() {
@@ -417,6 +441,62 @@ disposable_delete() {
     not pgrep -a 'oxikube|pause|containerd-shim'
     not grep oxikube ~/.kube/config /proc/mounts
     not grep . <<<"$(sudo find /sys/fs/cgroup /var/lib/oxikube-clusters -mindepth 1 -path '*oxikube*')"
+}
+
+user_manager_on() {
+    systemctl unmask user@.service
+    loginctl enable-linger user
+    systemctl start "user@$(id -u user)"
+}
+
+user_manager_off() {
+    loginctl disable-linger user
+    logout_user
+    systemctl mask user@.service
+}
+
+# This and the next three run as an ordinary user, without sudo.
+rootless_create() {
+    echo 'wait: 600' | oxikube cluster create dev --nodes 2 --port 8080:30080 --config -
+    k create service nodeport web --tcp=80:8080 --node-port=30080
+    k apply -f - <<EOF
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: dev-worker}
+      securityContext: {runAsUser: 1234}
+      containers:
+      - name: web
+        image: $image
+        command: [httpd, -f, -p, "8080", -h, /data]
+        resources: {limits: {memory: 64Mi}}
+        volumeMounts: [{name: data, mountPath: /data}]
+EOF
+    eventually k exec web-0 -- sh -c 'echo kept >/data/row'
+}
+
+rootless_use() {
+    eventually prints '^kept$' curl -fsS -m 10 http://127.0.0.1:8080/row
+    eventually prints '^kept$' k exec web-0 -- timeout 20 wget -qO- web/row
+    prints '^67108864$' k exec web-0 -- cat /sys/fs/cgroup/memory.max
+    not pgrep -a -u root 'oxikube|containerd|httpd'
+}
+
+rootless_start() {
+    prints Stopped oxikube cluster list
+    oxikube cluster start dev
+}
+
+rootless_delete() {
+    oxikube cluster delete dev
+    not pgrep -a 'oxikube|pause|containerd-shim'
+    not grep . <<<"$(find /sys/fs/cgroup ~/.local/state/oxikube/clusters -mindepth 1 -path '*oxikube*')"
 }
 
 for check; do
