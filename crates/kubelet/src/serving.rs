@@ -61,13 +61,22 @@ impl Requested {
 
 /// Keeps the certificate valid until the process stops.
 pub async fn run(context: Arc<Context>, requested: Arc<Requested>) {
+    let mut reserved = Vec::new();
     loop {
-        let addresses = context.machine.read().addresses.iter().filter_map(|address| address.parse().ok()).collect::<Vec<_>>();
+        let mut addresses = context.machine.read().addresses.iter().filter_map(|address| address.parse().ok()).collect::<Vec<_>>();
+        addresses.retain(|address| !reserved.contains(address));
         context.cri.meters.certificate_ends(Renewed::Server, requested.certificate().map(|certificate| certificate.not_after));
         let mut pause = PERIOD;
         if requested.is_due(&addresses, base::clock::now())
-            && let Err(error) = renew(&context, &requested, addresses).await
+            && let Err(error) = renew(&context, &requested, addresses.clone()).await
         {
+            // oxikube's API server refuses the addresses in its own certificate, and then verifies this kubelet by the node's name.
+            let is_refused = |address: &_| error.to_string().contains(&format!(" {address} is a name of the API server"));
+            if let Some(address) = addresses.into_iter().find(is_refused) {
+                tracing::warn!(%address, "the serving certificate omits this address, because the API server's certificate has it");
+                reserved.push(address);
+                continue;
+            }
             tracing::warn!(%error, "the server has no valid certificate yet: logs and exec do not work until it has");
             context.cri.meters.renewal_failed(Renewed::Server);
             pause = TRY_AGAIN;

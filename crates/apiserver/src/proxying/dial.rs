@@ -1,5 +1,6 @@
 //! Connections to kubelets, pods and services.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use pki::tls::{Limits, ServingCertificate};
 use rustls::ClientConfig;
 use rustls::client::ResolvesClientCert;
 use rustls_pki_types::ServerName;
+use tokio_rustls::client::TlsStream;
 
 use crate::egress::{Connection, Egress, Network};
 use crate::options::Options;
@@ -24,6 +26,8 @@ pub struct Target {
     pub port: u16,
     pub tls: Option<Arc<ClientConfig>>,
     pub egress: Arc<Egress>,
+    /// Set for a kubelet.
+    node_name: Option<String>,
 }
 
 impl Target {
@@ -33,17 +37,38 @@ impl Target {
     }
 
     pub async fn dial(&self) -> Result<Connection, StatusError> {
-        let failed =
-            |cause: &dyn std::fmt::Display| StatusError::internal(format!("error dialing backend: dial tcp {}: {cause}", self.authority()));
-        let connect = self.egress.connect(Network::Cluster, &self.host, self.port);
-        let stream = tokio::time::timeout(DIAL_TIMEOUT, connect).await.map_err(|_| failed(&"i/o timeout"))?.map_err(|e| failed(&e))?;
-        let Some(tls) = &self.tls else { return Ok(stream) };
-        let name = ServerName::try_from(self.host.clone()).map_err(|e| failed(&e))?;
-        let handshake = tokio_rustls::TlsConnector::from(tls.clone()).connect(name, stream);
-        let stream =
-            tokio::time::timeout(DIAL_TIMEOUT, handshake).await.map_err(|_| failed(&"TLS handshake timeout"))?.map_err(|e| failed(&e))?;
-        Ok(Box::new(stream))
+        let failed = |cause| StatusError::internal(format!("error dialing backend: dial tcp {}: {cause}", self.authority()));
+        let Some(tls) = &self.tls else { return self.connect().await.map_err(failed) };
+        let stream = match (self.handshake(tls, &self.host).await, &self.node_name) {
+            (Err(error), Some(node)) if is_name_mismatch(&error) => self.handshake_by_node_name(tls, node).await.ok_or(error),
+            (result, _) => result,
+        };
+        Ok(Box::new(stream.map_err(failed)?))
     }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        let connect = self.egress.connect(Network::Cluster, &self.host, self.port);
+        tokio::time::timeout(DIAL_TIMEOUT, connect).await.map_err(|_| io::Error::other("i/o timeout"))?.map_err(io::Error::other)
+    }
+
+    async fn handshake(&self, tls: &Arc<ClientConfig>, name: &str) -> io::Result<TlsStream<Connection>> {
+        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let handshake = tokio_rustls::TlsConnector::from(tls.clone()).connect(name, self.connect().await?);
+        tokio::time::timeout(DIAL_TIMEOUT, handshake).await.map_err(|_| io::Error::other("TLS handshake timeout"))?
+    }
+
+    /// A worker at a control plane's former address gets no certificate for it, because nodes would trust that as an API server's.
+    async fn handshake_by_node_name(&self, tls: &Arc<ClientConfig>, node: &str) -> Option<TlsStream<Connection>> {
+        let stream = self.handshake(tls, node).await.ok()?;
+        let certificate = pki::Certificate::from_der(stream.get_ref().1.peer_certificates()?.first()?.clone()).ok()?;
+        (certificate.common_name.strip_prefix("system:node:") == Some(node)).then_some(stream)
+    }
+}
+
+fn is_name_mismatch(error: &io::Error) -> bool {
+    use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })))
 }
 
 /// How kubelets are reached.
@@ -97,12 +122,13 @@ impl Kubelets {
             .and_then(|d| d.kubelet_endpoint.as_ref())
             .and_then(|e| u16::try_from(e.port).ok())
             .filter(|port| *port > 0);
-        Ok(self.reach(self.address(node)?, port.unwrap_or(KUBELET_PORT), Some(self.tls.clone())))
+        let target = self.reach(self.address(node)?, port.unwrap_or(KUBELET_PORT), Some(self.tls.clone()));
+        Ok(Target { node_name: node.metadata.name.clone(), ..target })
     }
 
     /// Something else in the cluster.
     pub fn reach(&self, host: String, port: u16, tls: Option<Arc<ClientConfig>>) -> Target {
-        Target { host, port, tls, egress: self.egress.clone() }
+        Target { host, port, tls, egress: self.egress.clone(), node_name: None }
     }
 
     /// The node's address of the first preferred type that it has.

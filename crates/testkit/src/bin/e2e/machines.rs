@@ -32,7 +32,10 @@ pub fn run(binary: &Path) -> Result<()> {
     let machine = |name: &str, lan, number| Ok::<_, anyhow::Error>(Cluster::on(TestHost::on_lan(name, &lans, lan, number)?, binary));
     let (mut first, near, far) = (machine("one", 0, 1)?, machine("near", 0, 2)?, machine("far", 1, 1)?);
     // A join command must also work while no signer runs, as during a leader election.
-    let told = first.start(&[&RANGES[..], &["--kube-controller-manager-arg", "controllers=*,-bootstrap-signer-controller"]].concat())?;
+    let no_signer = "--kube-controller-manager-arg=controllers=*,-bootstrap-signer-controller";
+    // As if `near` had a former address of the control plane.
+    let reserved_address = "--apiserver-cert-extra-sans=198.19.0.2";
+    let told = first.start(&[&RANGES[..], &[no_signer, reserved_address]].concat())?;
     let line =
         told.lines().map(str::trim).find(|line| line.starts_with("oxikube join ")).with_context(|| format!("no line to join: {told}"))?;
     refusals(&near, line)?;
