@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use base::Tasks;
 use etcd::Frontend;
 use node_state::{Installation, layout};
-use steps::ha_request::uses_loopback;
+use steps::etcd_config::uses_loopback;
 use steps::{credentials, etcd_config};
 use store::Engine;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use base::Tasks;
 use node_state::Installation;
-use node_state::layout::Layout;
+use node_state::layout::{self, Layout};
 use store::{EngineOptions, Kv};
 
 use crate::components;
@@ -76,4 +76,10 @@ pub fn connect_etcd(servers: &[String], options: &apiserver::Options, tasks: &Ta
     }
     let tls = ca.map(|ca_file| etcd::EtcdTls { ca_file, cert_file: options.etcd_certfile.clone(), key_file: options.etcd_keyfile.clone() });
     Ok(Arc::new(etcd::EtcdKv::connect(servers, tls.as_ref(), tasks)?))
+}
+
+/// Whether a standalone datastore serves etcd's client port on loopback.
+pub fn uses_loopback(node: &Installation) -> bool {
+    let foreign: Option<u16> = layout::read_json(&node.layout.foreign_etcd_port_file()).ok().flatten();
+    !node.is_etcd_member() && foreign != Some(node.config.etcd_client_port)
 }

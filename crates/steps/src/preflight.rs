@@ -50,10 +50,7 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
     results.extend((mode != Mode::Foreground).then(|| crate::managed_runtime::check(node)));
     // At boot, resolv.conf may appear later.
     results.extend((mode != Mode::Foreground).then(|| crate::host_files::check(node)));
-    let held = running.map(ports).unwrap_or_default();
-    results.extend(
-        ports(node).into_iter().filter(|(port, _)| held.iter().all(|(own, _)| own != port)).map(|(port, flag)| port_free(port, flag)),
-    );
+    results.extend(ports_free(node, running));
     if node.is_control_plane() {
         results.extend([authority_is_valid(layout, now), ranges(&node.config)]);
         // These need the certificates and the datastore of a running node.
@@ -85,9 +82,7 @@ pub async fn before_restore(staged: &Installation, layout: &Layout, running: Opt
         },
     ];
     results.extend(staged.config.service.then(unit::check));
-    let held = running.map(ports).unwrap_or_default();
-    let needed = ports(staged).into_iter().filter(|(port, _)| held.iter().all(|(own, _)| own != port));
-    results.into_iter().chain(needed.map(|(port, flag)| port_free(port, flag))).filter_map(Result::err).collect()
+    results.into_iter().chain(ports_free(staged, running)).filter_map(Result::err).collect()
 }
 
 pub fn as_root(command: &str) -> Result<()> {
@@ -131,6 +126,19 @@ fn ports(node: &Installation) -> Vec<(u16, &'static str)> {
         ports.extend([(config.ingress_http_port, "--ingress-http-port"), (config.ingress_https_port, "--ingress-https-port")]);
     }
     ports
+}
+
+/// `running` releases its ports. A single control plane also holds etcd's client port, if that was free.
+fn ports_free(node: &Installation, running: Option<&Installation>) -> Vec<Result<()>> {
+    let is_held = |port| running.is_some_and(|running| ports(running).iter().any(|(own, _)| *own == port) || owns_port(running, port));
+    ports(node).into_iter().filter(|(port, _)| !is_held(*port)).map(|(port, flag)| port_free(port, flag)).collect()
+}
+
+/// Whether nothing but this node's own loopback listener occupies `port`.
+pub fn owns_port(node: &Installation, port: u16) -> bool {
+    port == node.config.etcd_client_port
+        && etcd_config::uses_loopback(node)
+        && node.address().is_ok_and(|ip| TcpListener::bind((ip, port)).is_ok())
 }
 
 /// Returns the cgroup version. runc cannot create a container without a writable hierarchy.
@@ -348,6 +356,19 @@ mod tests {
     fn a_second_cluster_on_the_machine() {
         assert!(no_other_cluster(Path::new(layout::DATA), false).is_ok() && no_other_cluster(Path::new("/srv/other"), true).is_ok());
         assert!(no_other_cluster(Path::new(layout::DATA), true).unwrap_err().to_string().contains("kubeadm reset"));
+    }
+
+    #[test]
+    fn a_single_control_plane_does_not_block_its_own_etcd_port() {
+        let (directory, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let mut single = Installation::example(directory.path(), "");
+        single.config.node_ip = Some("127.0.0.2".parse().unwrap());
+        (single.config.etcd_client_port, single.config.etcd_peer_port) = (listener.local_addr().unwrap().port(), 0);
+        let mut member = single.clone();
+        member.identity.datastore = node_state::identity::Datastore::Member;
+        ports_free(&member, Some(&single)).into_iter().for_each(Result::unwrap);
+        layout::write_json(&single.layout.foreign_etcd_port_file(), &single.config.etcd_client_port).unwrap();
+        assert!(ports_free(&member, Some(&single)).iter().any(Result::is_err));
     }
 
     #[test]

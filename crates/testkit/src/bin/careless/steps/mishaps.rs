@@ -136,6 +136,11 @@ pub fn old_members_return(world: &mut World) -> Result<()> {
 }
 
 fn join_with_old_data(world: &mut World, host: usize) -> Result<()> {
+    // The restore at a new address asked for this. Without it, the original's return has made the cluster a copy.
+    if world.hosts[host].role == (Role::Superseded { successor: None }) {
+        let serving = world.pick(Host::is_serving)?;
+        world.run(serving, "oxikube take-over --force")?;
+    }
     let mut line = membership::join_command(world, Role::ControlPlane)?;
     if world.has(|other| other.is_node() && other.name == world.hosts[host].name) {
         world.hosts[host].name = world.unique("node");
