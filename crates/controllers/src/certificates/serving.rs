@@ -1,12 +1,15 @@
 //! Approves the serving certificates of kubelets for the name and the addresses that their Node objects have. Upstream leaves that to a person or an add-on, so
 //! it runs only where `--controllers` names it.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::certificates::v1::CertificateSigningRequest;
 use api::core::v1::Node;
 use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use kube::api::PostParams;
+use parking_lot::Mutex;
 use pki::Request;
 
 use super::{APPROVED, DENIED, certificate, checks, condition, with_condition};
@@ -15,18 +18,20 @@ use crate::frame::{Controller, Next, Result};
 
 /// Upstream's controllers have no right to this, so it has an account of its own; who starts it binds the rights.
 pub const ACCOUNT: &str = "kubelet-serving-approver";
-/// A new node reports its addresses a moment after it has asked.
+/// Another node may give up an address that the request names.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 pub struct ServingApprover {
     requests: Informer<CertificateSigningRequest>,
     nodes: Informer<Node>,
     client: Client,
+    /// Requests by node name. A new node registers a moment after it has asked, and `join` waits for the certificate.
+    waiting: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
 impl ServingApprover {
     pub fn new(context: &Context) -> Self {
-        Self { requests: context.informer(), nodes: context.informer(), client: context.client(ACCOUNT) }
+        Self { requests: context.informer(), nodes: context.informer(), client: context.client(ACCOUNT), waiting: Arc::default() }
     }
 }
 
@@ -58,6 +63,8 @@ impl Controller for ServingApprover {
     }
 
     fn watch(&self, queue: &WorkQueue<String>) {
+        let (retries, waiting) = (queue.clone(), self.waiting.clone());
+        self.nodes.on_change(move |delta| waiting.lock().remove(&delta.object().name_any()).into_iter().for_each(|name| retries.add(name)));
         let queue = queue.clone();
         self.requests.on_change(move |delta| queue.add(delta.object().name_any()));
     }
@@ -78,6 +85,7 @@ impl Controller for ServingApprover {
         let node =
             csr.spec.username.as_deref().filter(|user| *user == request.common_name).and_then(|user| user.strip_prefix("system:node:"));
         let Some(node) = node.filter(|_| checks::check(checks::KUBELET_SERVING, &request, usages).is_ok()) else { return Ok(Next::Done) };
+        self.waiting.lock().insert(node.to_owned(), name.clone());
         let nodes = self.nodes.list();
         if !is_own(&request, node, nodes.iter().map(|node| &**node)) {
             return Ok(Next::After(LOOK_AGAIN));

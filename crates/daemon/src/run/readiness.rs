@@ -49,7 +49,7 @@ async fn serving_certificate(node: &Installation) {
     use steps::join::certificates::{Purpose, is_valid};
     let issued = async {
         while !node.is_control_plane() && !is_valid(node, Purpose::Server) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     if tokio::time::timeout(Duration::from_secs(15), issued).await.is_err() {

@@ -40,14 +40,19 @@ pub async fn nodes(nodes: &Nodes, plan: &Plan<'_>, progress: &Progress) -> Resul
     };
     let (control_planes, workers) = nodes.all.split_at(plan.spec.control_planes as usize);
     let [first, others @ ..] = control_planes else { bail!("a cluster needs a control plane") };
-    let handle = add(first, &Values::default()).await?;
+    let (batch_size, no_join) = (4 * std::thread::available_parallelism().map_or(1, usize::from), Values::default());
+    // The control plane's start is mostly waiting, and these need nothing from it.
+    let prepare = |node| configure(node, plan, &no_join).and_then(|()| nodes.prepare(node)).map(drop);
+    let (handle, prepared) =
+        futures::future::join(add(first, &no_join), async { workers.iter().take(batch_size).try_for_each(prepare) }).await;
+    let handle = prepared.and(handle)?;
     // etcd adds one member at a time.
     for node in others {
         add(node, &join_settings(&first.oxikube(handle, &["token", "--control-plane"]).await?)?).await?;
     }
     if !workers.is_empty() {
         let join = join_settings(&first.oxikube(handle, &["token"]).await?)?;
-        for batch in workers.chunks(4 * std::thread::available_parallelism().map_or(1, usize::from)) {
+        for batch in workers.chunks(batch_size) {
             futures::future::try_join_all(batch.iter().map(|node| add(node, &join))).await?;
         }
     }

@@ -128,9 +128,14 @@ impl Nodes {
         })
     }
 
+    /// Creates the node's namespaces and network, unless it has them.
+    pub fn prepare(&self, node: &Node) -> Result<Handle> {
+        self.update(|machines| self.power_on(node, &mut machines[node.index]))
+    }
+
     /// Returns when the node is ready.
     pub async fn start(&self, node: &Node) -> Result<Handle> {
-        let handle = self.update(|machines| self.power_on(node, &mut machines[node.index]))?;
+        let handle = self.prepare(node)?;
         node.oxikube(handle, &[if node.index == 0 { "up" } else { "join" }]).await?;
         Ok(handle)
     }
