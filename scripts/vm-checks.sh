@@ -243,6 +243,8 @@ upgrade() {
     k get configmap upgraded
     oxikube rollback
     runs current "$container"
+    # The one that 0.3.0 wrote during the rollback is not in the ledger, so `down` would keep it.
+    rm /var/lib/oxikube/backups/pre-upgrade_*
     uninstall
 }
 
