@@ -27,8 +27,8 @@ const NAME: &str = "oxikube-dns";
 pub const LABEL: &str = "oxikube.io/built-in";
 /// On nodes that have the pods' image. The value identifies the binary in it.
 const IMAGE_LABEL: &str = "oxikube.io/dns-image";
-/// As the DaemonSet's node selector, it keeps the pods off all nodes.
-const OPT_IN_LABEL: &str = "oxikube.io/dns-pod";
+/// As the DaemonSet's node selector, it keeps the pods off all nodes. A worker that could set it would get all DNS queries.
+const OPT_IN_LABEL: &str = "node-restriction.kubernetes.io/oxikube-dns";
 
 pub fn are_needed(node: &Installation) -> bool {
     node.config.has_external_cni() && node.config.has(Addon::Coredns)
