@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 mod cycles;
 mod facts;
 mod features;
+mod gates;
 mod links;
 mod test;
 mod tidy;
@@ -19,9 +20,11 @@ fn main() -> Result<()> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["facts"] => facts::run(root, false),
+        ["facts", "import", checkout] => facts::import(root, checkout.as_ref()),
         ["facts", "--check"] => facts::run(root, true),
+        ["gates", release, files @ ..] => gates::run(root, release, files),
         ["tidy"] => tidy::run(),
         ["test"] => test::run(),
-        _ => bail!("usage: cargo xtask facts [--check] | tidy | test"),
+        _ => bail!("usage: cargo xtask facts [--check | import DIR] | gates RELEASE FILE... | tidy | test"),
     }
 }

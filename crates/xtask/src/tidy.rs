@@ -40,6 +40,8 @@ const LAYERS: &[(&str, u8)] = &[
     ("proxy", 2),
     ("namespaces", 2),
     ("network", 2),
+    ("failover", 2),
+    ("vip", 2),
     ("policy", 2),
     ("dns", 2),
     ("ingress", 2),
