@@ -72,6 +72,7 @@ impl State {
                 }
                 let kind = match kind {
                     LinkKind::Bridge => "bridge",
+                    LinkKind::WireGuard => "wireguard",
                     LinkKind::Veth { .. } => "veth",
                     LinkKind::Vxlan { .. } => "vxlan",
                 };

@@ -19,6 +19,7 @@ pub mod net;
 mod netfilter;
 mod netlink;
 pub mod netns;
+pub mod packet;
 pub mod programs;
 pub mod reconciler;
 pub mod ruleset;
@@ -27,6 +28,7 @@ mod sockets;
 pub mod systemd;
 pub mod turns;
 mod watch;
+pub mod wireguard;
 
 pub use entries::{Entry, Words};
 pub use error::{Error, Result};

@@ -83,6 +83,7 @@ pub struct Route {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkKind {
     Bridge,
+    WireGuard,
     /// A pair: this end in the namespace of the `Net`, `peer` in another one, both up afterwards only where asked.
     Veth {
         peer: String,

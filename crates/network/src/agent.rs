@@ -23,14 +23,17 @@ use crate::firewall::{self, Passage};
 use crate::plan::{self, Current, NetworkPlan, NodeNetwork, Overlay, Snapshot, TABLE};
 use crate::probe::Prober;
 use crate::routing::{self, Routing};
-use crate::{BRIDGE, DATA_DIR, NETWORK, OVERLAY};
+use crate::{BRIDGE, DATA_DIR, NETWORK, OVERLAY, TUNNEL, encryption};
 
+const LINKS: [&str; 3] = [OVERLAY, TUNNEL, BRIDGE];
 /// How often the kernel is asked whether anybody changed something.
 const LOOK_EVERY: Duration = Duration::from_millis(800);
 /// Setting up takes one part in so many of the time at the most, however many nodes come and go: each round looks at all of them.
 const SHARE: u32 = 10;
 /// The label of simulated nodes (`oxikube hollow`), whose pods are nowhere.
 const HOLLOW: &str = "hollow.oxikube.io/group";
+/// Indexes the nodes that have pods to route to, which hollow nodes do not.
+const ROUTED: &str = "routed";
 /// What the kernel does not tell is looked at this often.
 const RESYNC: Duration = Duration::from_secs(60);
 
@@ -60,6 +63,9 @@ pub struct Options {
     /// Refused as host ports.
     #[arg(skip)]
     pub reserved_ports: Vec<Port>,
+    /// The cluster's pod CIDRs, if their traffic between nodes is to be encrypted.
+    #[arg(skip)]
+    pub encrypted_cidrs: Vec<IpNet>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +92,7 @@ pub struct Agent {
 impl Agent {
     /// `nodes`: all nodes (`informers.of::<Node>()`).
     pub fn new(options: Options, net: Arc<dyn Net>, nodes: Informer<Node>, recorder: Recorder) -> Self {
+        nodes.index(ROUTED, |node| node_network(node).pod_cidrs.iter().take(1).map(|_| ROUTED.to_owned()).collect());
         Self { options, net, nodes, recorder, told: BTreeSet::new(), ready: watch::Sender::new(false) }
     }
 
@@ -102,7 +109,7 @@ impl Agent {
     /// Returns the peers that need VXLAN although they are adjacent.
     fn start_prober(&self, tasks: &Tasks) -> watch::Receiver<BTreeSet<String>> {
         let (vxlan_peers, receiver) = watch::channel(BTreeSet::new());
-        if self.options.pod_overlay == Overlay::Auto {
+        if self.options.pod_overlay == Overlay::Auto && self.options.encrypted_cidrs.is_empty() {
             let (name, nodes, recorder) = (self.options.node_name.clone(), self.nodes.clone(), self.recorder.clone());
             vxlan_peers.send_replace(nodes.get(None, &name).and_then(|node| node_network(&node).routing).unwrap_or_default().vxlan_peers);
             tasks.spawn_critical("network probes", Prober { name, nodes, recorder, vxlan_peers }.run());
@@ -145,6 +152,15 @@ impl Agent {
                 }
                 Err(error) => {
                     tracing::error!(%error, "setting up the node's network failed");
+                    if let Some(node) = self.nodes.get(None, &self.options.node_name) {
+                        self.recorder.event(
+                            &object_ref(&*node),
+                            EventType::Warning,
+                            "PodNetworkFailed",
+                            "SettingUpNetwork",
+                            error.to_string(),
+                        );
+                    }
                     backoff.next_delay()
                 }
             };
@@ -158,7 +174,7 @@ impl Agent {
     }
 
     async fn sync(&self, mut state: State) -> (Result<(), Error>, State) {
-        let nodes: Vec<NodeNetwork> = self.nodes.list().iter().map(|node| node_network(node)).collect();
+        let nodes: Vec<NodeNetwork> = self.nodes.by_index(ROUTED, ROUTED).iter().map(|node| node_network(node)).collect();
         let (options, net) = (self.options.clone(), self.net.clone());
         let work = move || (state.apply(&options, &*net, nodes), state);
         let (outcome, state) = tokio::task::spawn_blocking(work).await.expect("applying a plan does not panic");
@@ -219,14 +235,17 @@ impl State {
             networks,
             reserved_ports: options.reserved_ports.clone(),
             unrouted: unrouted(net, &options.service_cidrs)?,
+            encrypted: options.encrypted_cidrs.clone(),
             uplink_mtu,
             data_dir: options.cni_data_dir.clone(),
         };
         let Some(plan) = plan::plan(&snapshot) else { return Ok(()) };
         plan.bridge.ensure(net)?;
         plan.bridge.collect_ports(net)?;
-        let failures = set_links(net, &plan)?;
+        // First, so that a failure below cannot leave a tunnel unguarded or pod traffic in clear text.
         self.write_filter(options, net, &plan)?;
+        self.routing.public_key = encryption::apply(net, &snapshot, plan.bridge.mtu)?;
+        let failures = set_links(net, &plan)?;
         if self.plan.as_ref() != Some(&plan) {
             for failure in failures.iter().chain(&plan.unreachable) {
                 tracing::warn!(reason = failure, "pods of another node cannot be reached");
@@ -289,8 +308,7 @@ fn tell(recorder: &Recorder, told: &mut BTreeSet<String>, node: &Node, overlaps:
 
 /// The networks that the node is on: those of its addresses, but for the pods'.
 fn networks(net: &dyn Net) -> Result<Vec<IpNet>, host::Error> {
-    let ours: Vec<u32> =
-        net.links()?.into_iter().filter(|link| link.name == BRIDGE || link.name == OVERLAY).map(|link| link.index).collect();
+    let ours: Vec<u32> = net.links()?.into_iter().filter(|link| LINKS.contains(&&*link.name)).map(|link| link.index).collect();
     let addresses = net.addresses()?.into_iter().filter(|address| !ours.contains(&address.link_index));
     Ok(addresses.map(|address| address.net.trunc()).collect())
 }
@@ -309,7 +327,7 @@ fn uplink_mtu(net: &dyn Net, own: &[IpAddr]) -> Result<u32, host::Error> {
     let outward = default.and_then(|route| links.iter().find(|link| link.name == route.link)).map_or(1500, |link| link.mtu);
     let is_own = |link: &&host::Link| addresses.iter().any(|address| address.link_index == link.index && own.contains(&address.net.addr()));
     // Ours follow from the result.
-    let inward = links.iter().filter(is_own).filter(|link| link.name != BRIDGE && link.name != OVERLAY);
+    let inward = links.iter().filter(is_own).filter(|link| !LINKS.contains(&&*link.name));
     Ok(inward.fold(outward, |least, link| least.min(link.mtu)))
 }
 
@@ -338,7 +356,7 @@ pub fn cleanup(net: &dyn Net, options: &Options, delete_data: bool) -> Vec<Error
             let bridge = links.iter().find(|l| l.name == BRIDGE).map(|l| l.index);
             let ours = |l: &&host::Link| l.kind == "veth" && l.name.starts_with("oxi") && bridge.is_some() && l.master == bridge;
             let names = links.iter().filter(ours).map(|l| l.name.clone());
-            let names = names.chain([OVERLAY.to_owned(), BRIDGE.to_owned()]);
+            let names = names.chain(LINKS.map(str::to_owned));
             names.for_each(|name| note(net.apply(&Change::DeleteLink { name })));
         }
         Err(e) => note(Err(e)),

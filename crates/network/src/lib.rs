@@ -11,6 +11,8 @@
 pub mod agent;
 pub mod bridge;
 pub mod cni;
+pub mod encryption;
+mod filter;
 pub mod firewall;
 pub mod plan;
 mod probe;
@@ -22,6 +24,8 @@ pub use agent::{Agent, Options, cleanup};
 pub const BRIDGE: &str = "oxi0";
 /// The overlay's interface.
 pub const OVERLAY: &str = "oxi.vx";
+/// The WireGuard interface.
+pub const TUNNEL: &str = "oxi.wg";
 /// Where allocations are recorded.
 pub const DATA_DIR: &str = "/var/lib/cni/oxikube";
 /// The name of the network in CNI's sense.

@@ -1,25 +1,25 @@
 //! What the network of a node shall be, as a value: made from the nodes' objects, compared with what is there.
 //! Must never do I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use host::ruleset::{Chain, Family, Table};
+use host::ruleset::Table;
 use host::{Change, Link, LinkKind, Mac, Neighbour, Port, Route};
 use ipnet::IpNet;
 use serde_json::json;
 
 use crate::bridge::{Bridge, gateway};
 use crate::routing::{self, Routing};
-use crate::{BRIDGE, NETWORK, OVERLAY};
+use crate::{BRIDGE, NETWORK, OVERLAY, TUNNEL, encryption, filter};
 
 /// rtm_protocol of our routes, by which they are known again.
 pub const PROTOCOL: u8 = 79;
 /// The table of the packet filter that hides pods' addresses from the outside.
 pub const TABLE: &str = "oxikube-network";
 /// VXLAN network identifier and UDP port. Source of the port: IANA, as in Linux tools; 8472 is the kernel's own older default.
-const VXLAN_ID: u32 = 79;
+pub(crate) const VXLAN_ID: u32 = 79;
 pub const VXLAN_PORT: u16 = 4789;
 /// Bytes that VXLAN adds to a packet over IPv4.
 const VXLAN_OVERHEAD: u32 = 50;
@@ -72,6 +72,8 @@ pub struct Snapshot {
     pub reserved_ports: Vec<Port>,
     /// Service CIDRs to which the host has no route, not even a default one.
     pub unrouted: Vec<IpNet>,
+    /// The cluster's pod CIDRs if their traffic is encrypted, else empty.
+    pub encrypted: Vec<IpNet>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,15 +109,16 @@ pub fn plan(snapshot: &Snapshot) -> Option<NetworkPlan> {
     if snapshot.this.pod_cidrs.is_empty() {
         return None;
     }
-    let vxlan = vxlan(snapshot);
-    let mtu = vxlan.as_ref().map_or(pod_mtu(snapshot, 0), |v| v.mtu);
+    let is_encrypted = !snapshot.encrypted.is_empty();
+    let vxlan = vxlan(snapshot).filter(|_| !is_encrypted);
+    let mtu = vxlan.as_ref().map_or(pod_mtu(snapshot, if is_encrypted { encryption::OVERHEAD } else { 0 }), |v| v.mtu);
     let pods = pods(snapshot);
     let mut plan = NetworkPlan {
         bridge: Bridge { name: BRIDGE.into(), mtu, gateways: snapshot.this.pod_cidrs.iter().filter_map(gateway).collect() },
         vxlan,
         routes: BTreeSet::new(),
         neighbours: Vec::new(),
-        filter: filter(&snapshot.this.pod_cidrs, &pods),
+        filter: filter::table(snapshot, &pods),
         pods,
         conflist: conflist(snapshot, mtu),
         unreachable: Vec::new(),
@@ -135,7 +138,15 @@ pub fn plan(snapshot: &Snapshot) -> Option<NetworkPlan> {
                 ));
                 continue;
             }
-            reach(&mut plan, other, cidr, is_near(snapshot, other, cidr));
+            if !is_encrypted {
+                reach(&mut plan, other, cidr, is_near(snapshot, other, cidr));
+                continue;
+            }
+            // Also without a key: the tunnel then drops the packets.
+            plan.routes.insert(Route { dst: *cidr, via: None, link: TUNNEL.into(), protocol: PROTOCOL, onlink: false });
+            if encryption::key_of(other).is_none() {
+                plan.unreachable.push(format!("{}: it has not published a WireGuard key", other.name));
+            }
         }
     }
     // Without any route, `connect` on the host fails before kube-proxy can translate the address.
@@ -210,24 +221,6 @@ fn pods(snapshot: &Snapshot) -> Vec<IpNet> {
     IpNet::aggregate(&all)
 }
 
-fn filter(own: &[IpNet], pods: &[IpNet]) -> Table {
-    let mut rules = Vec::new();
-    for (family, multicast) in [(Family::Ip, "224.0.0.0/4"), (Family::Ip6, "ff00::/8")] {
-        let of = |nets: &[IpNet]| {
-            let nets = nets.iter().filter(|net| family.holds(&net.addr()));
-            nets.map(|net| net.trunc().to_string()).collect::<Vec<_>>()
-        };
-        let own = of(own);
-        if own.is_empty() {
-            continue;
-        }
-        let (ip, own, inside) = (family.as_str(), own.join(", "), [of(pods), vec![multicast.to_owned()]].concat().join(", "));
-        rules.push(format!("{ip} saddr {{ {own} }} {ip} daddr != {{ {inside} }} masquerade"));
-    }
-    let chain = Chain { hook: Some("type nat hook postrouting priority 100"), rules };
-    Table { family: Family::Inet, name: TABLE.into(), chains: BTreeMap::from([("postrouting".into(), chain)]), sets: BTreeMap::new() }
-}
-
 fn conflist(snapshot: &Snapshot, mtu: u32) -> String {
     let reserved: Vec<String> = snapshot.reserved_ports.iter().map(Port::to_string).collect();
     let plugin = json!({
@@ -289,10 +282,11 @@ pub fn changes(plan: &NetworkPlan, current: &Current) -> (Vec<Change>, Vec<Strin
     }
     // Those of an overlay that is taken away go with it.
     let is_left = |route: &&Route| plan.vxlan.is_some() || route.link != OVERLAY;
-    for old in current.routes.iter().filter(is_left).filter(|r| r.protocol == PROTOCOL && !wanted.iter().any(|w| w.dst == r.dst)) {
+    let (destinations, present): (BTreeSet<_>, BTreeSet<_>) = (wanted.iter().map(|w| w.dst).collect(), current.routes.iter().collect());
+    for old in current.routes.iter().filter(is_left).filter(|r| r.protocol == PROTOCOL && !destinations.contains(&r.dst)) {
         changes.push(Change::DeleteRoute(old.clone()));
     }
-    changes.extend(wanted.into_iter().filter(|w| !current.routes.contains(w)).map(Change::PutRoute));
+    changes.extend(wanted.into_iter().filter(|w| !present.contains(w)).map(Change::PutRoute));
     (changes, failures)
 }
 
@@ -364,6 +358,7 @@ mod tests {
             this,
             reserved_ports: Vec::new(),
             unrouted: Vec::new(),
+            encrypted: Vec::new(),
             others: vec![node("b", "10.244.1.0/24", "192.0.2.2")],
             cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()],
             overlay,
@@ -500,6 +495,13 @@ mod tests {
         let (changes, failures) = super::changes(&plan, &Current::default());
         assert_eq!(changes, []);
         assert_eq!(failures, ["10.244.1.0/24: 192.0.2.2 is not on a network of this node; use the overlay"]);
+    }
+
+    #[test]
+    fn encryption_has_no_clear_route_to_a_node_without_a_key() {
+        let plan = plan(&Snapshot { encrypted: vec!["10.244.0.0/16".parse().unwrap()], ..snapshot(Overlay::Vxlan) }).unwrap();
+        assert_eq!(plan.routes.iter().map(|route| &*route.link).collect::<Vec<_>>(), [TUNNEL]);
+        assert_eq!((plan.vxlan, plan.bridge.mtu, plan.unreachable.len()), (None, 1420, 1));
     }
 
     #[test]

@@ -26,6 +26,9 @@ pub struct Routing {
     /// Peers on those networks to which direct routing failed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub vxlan_peers: BTreeSet<String>,
+    /// The WireGuard public key in hexadecimal, if pod traffic is encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public_key: Option<String>,
 }
 
 impl Routing {

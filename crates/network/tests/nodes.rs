@@ -275,3 +275,54 @@ fn other_firewalls_get_an_exception() {
     }
     assert_eq!(obstacles(&node.net, Mode::Look).unwrap(), []);
 }
+
+#[test]
+fn vxlan_is_accepted_only_from_nodes() {
+    let mut lab = Lab::new("t", Overlay::Vxlan);
+    for node in &mut lab.nodes {
+        node.apply(&[0, 1]);
+        node.add_pod();
+    }
+    let [a, b] = &lab.nodes;
+    // A socket in place of the device shows what would reach it.
+    b.sh("ip link delete oxi.vx");
+    let device = b.host.enter(|| std::net::UdpSocket::bind("0.0.0.0:4789").unwrap());
+    device.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    for (from, is_node) in [(&lab.outside, false), (&a.pod, false), (&b.pod, false), (&a.host, true)] {
+        let socket = from.enter(|| std::net::UdpSocket::bind("0.0.0.0:0").unwrap());
+        for network in [79, 80] {
+            socket.send_to(&[8, 0, 0, 0, 0, 0, network, 0], "192.0.2.2:4789").unwrap();
+        }
+        let mut header = [0; 8];
+        device.recv(&mut header).unwrap();
+        assert_eq!(header[6], if is_node { 79 } else { 80 }, "from {}", from.name);
+    }
+}
+
+/// Whether or not this kernel has WireGuard.
+#[test]
+fn encryption_never_falls_back_to_clear_text() {
+    let mut lab = Lab::new("w", Overlay::None);
+    for node in &mut lab.nodes {
+        node.apply(&[0, 1]);
+        node.add_pod();
+    }
+    let [a, b] = &mut lab.nodes;
+    let sockets = [&a.pod, &b.pod].map(|pod| pod.enter(|| std::net::UdpSocket::bind("0.0.0.0:7").unwrap()));
+    let arrives = |to: usize, millis| {
+        sockets[1 - to].send_to(b"x", format!("10.244.{to}.2:7")).unwrap();
+        sockets[to].set_read_timeout(Some(Duration::from_millis(millis))).unwrap();
+        sockets[to].recv(&mut [0]).is_ok()
+    };
+    assert!(arrives(0, 30_000) && arrives(1, 30_000));
+    a.options.encrypted_cidrs = vec!["10.244.0.0/16".parse().unwrap()];
+    let applied = a.host.enter(|| a.state.apply(&a.options, &a.net, vec![node_network(0), node_network(1)]));
+    assert_eq!(applied.is_ok(), host::wireguard::WireGuard::open().is_ok(), "{applied:?}");
+    a.sh("ip route replace 10.244.1.0/24 via 192.0.2.2");
+    assert!(!arrives(0, 300) && !arrives(1, 300));
+    serve(&lab.outside);
+    assert_eq!(ask(&a.pod, "192.0.2.9:80"), "192.0.2.1");
+    a.options.encrypted_cidrs.clear();
+    a.apply(&[0, 1]);
+    assert!(arrives(0, 30_000) && arrives(1, 30_000));
+}

@@ -91,6 +91,7 @@ impl LinuxNet {
         let mut peer_namespace = None;
         let info = match kind {
             LinkKind::Bridge => vec![LinkInfo::Kind(InfoKind::Bridge)],
+            LinkKind::WireGuard => vec![LinkInfo::Kind(InfoKind::Wireguard)],
             LinkKind::Veth { peer, peer_mac, peer_netns } => {
                 let what = || format!("open network namespace {}", peer_netns.display());
                 let file = std::fs::File::open(peer_netns).map_err(|e| Error::os(what(), e))?;
