@@ -38,6 +38,10 @@ impl Certificates {
         Ok(Self { ports: RwLock::default(), own })
     }
 
+    pub fn without_hosts(&self) -> Self {
+        Self { ports: RwLock::default(), own: self.own.clone() }
+    }
+
     pub fn set(&self, ports: ByPort, owners: Arc<Owners>) {
         *self.ports.write() = (ports, owners);
     }

@@ -101,6 +101,7 @@ impl<'a> Exchange<'a> {
     pub fn set_forwarding_headers(&mut self) {
         let (scheme, downstream) = (self.scheme(), self.downstream);
         let headers = &mut self.head.headers;
+        headers.reserve(downstream.origin.len() + 1);
         let is_direct = (self.client, self.is_tls) == (downstream.peer, downstream.is_tls);
         let relayed = || headers::origin(self.client, if self.is_tls { 443 } else { 80 }, self.is_tls);
         for (name, value) in if is_direct { downstream.origin.clone() } else { relayed() } {

@@ -10,6 +10,8 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
 pub const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+static HOP_BY_HOP: [HeaderName; 6] =
+    [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE, HeaderName::from_static("keep-alive"), HeaderName::from_static("proxy-connection")];
 
 /// The headers that tell a backend who sent the request, and how.
 pub fn origin(client: IpAddr, port: u16, is_tls: bool) -> [(HeaderName, HeaderValue); 4] {
@@ -69,6 +71,10 @@ pub fn tokens(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 
 /// Removes what is said of one connection only (RFC 9110, 7.6.1).
 pub fn remove_hop_by_hop(headers: &mut HeaderMap, upgrades: bool) {
+    // Most messages have none, and one pass is cheaper than a lookup for each name.
+    if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+        return;
+    }
     let listed: Vec<HeaderName> = tokens(headers).filter_map(|token| token.parse().ok()).collect();
     let protocol = headers.get(UPGRADE).cloned().filter(|_| upgrades);
     let takes_trailers = headers.get(TE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"trailers"));
@@ -76,13 +82,7 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap, upgrades: bool) {
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
-    for name in listed {
-        headers.remove(name);
-    }
-    for name in [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE] {
-        headers.remove(name);
-    }
-    for name in ["keep-alive", "proxy-connection"] {
+    for name in listed.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
     if takes_trailers {

@@ -42,6 +42,7 @@ mod telemetry;
 mod upstream;
 mod verified;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -49,6 +50,7 @@ use base::Tasks;
 use client::Client;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 pub use self::classes::warnings;
 pub use self::nodes::{APPROVAL_LABEL, ENABLED_LABEL};
@@ -73,6 +75,10 @@ pub struct Options {
     pub cluster_cidrs: Vec<ipnet::IpNet>,
     /// For the unnamed files that hold large request bodies.
     pub spool_directory: std::path::PathBuf,
+    /// The names of the nodes whose pods should get no requests.
+    pub unreachable: Option<watch::Receiver<Arc<BTreeSet<String>>>>,
+    /// With a load balancer pool each Gateway has its own addresses. This receives those that the node serves.
+    pub virtual_ips: Option<watch::Sender<BTreeSet<api::virtual_ip::Forward>>>,
 }
 
 #[derive(Clone)]

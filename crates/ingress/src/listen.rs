@@ -185,10 +185,32 @@ async fn accept(listener: TcpListener, context: ListenerContext) {
 }
 
 impl ListenerContext {
+    /// A connection to a Gateway's own address sees only that Gateway. DNAT has replaced the address by the node's.
+    fn for_destination(&self, stream: &std::net::TcpStream) -> Self {
+        let original = || {
+            let ipv4 = sockopt::ip_original_dst(stream).map(SocketAddr::V4);
+            ipv4.or_else(|_| sockopt::ipv6_original_dst(stream).map(SocketAddr::V6)).ok()
+        };
+        let gateways = self.state.gateways.read();
+        let gateway = (!gateways.is_empty()).then(original).flatten().and_then(|address| gateways.get(&address.ip()));
+        let Some(state) = gateway else { return self.clone() };
+        let with_own_certificates = |acceptor: TlsAcceptor| {
+            let mut config = (**acceptor.config()).clone();
+            config.cert_resolver = Arc::new(AtPort { port: self.port, all: state.certificates.clone() });
+            TlsAcceptor::from(Arc::new(config))
+        };
+        Self {
+            tls: self.tls.clone().map(|both| both.map(with_own_certificates)),
+            has_ingresses: false,
+            state: state.clone(),
+            ..self.clone()
+        }
+    }
+
     /// Serves a connection on the next runtime.
     fn begin(&self, stream: std::net::TcpStream, peer: SocketAddr, slot: Connection) -> std::io::Result<()> {
         let _runtime = self.runtimes.enter();
-        let (stream, own) = (TcpStream::from_std(stream)?, self.clone());
+        let (own, stream) = (self.for_destination(&stream), TcpStream::from_std(stream)?);
         self.spawner.spawn(async move {
             if let Ok(Err(error)) = slot.run(Box::pin(connection(stream, peer, &slot, own))).await {
                 tracing::debug!(%peer, error, "a connection ended");
@@ -307,7 +329,7 @@ mod tests {
         let mut view = View::default();
         let mut to = |port: Port| {
             let backend = Backend { namespace: "n".into(), service: "dns".into(), port };
-            view.targets.insert(backend.clone(), Targets::new(&service, &backend.port, &slices).unwrap());
+            view.targets.insert(backend.clone(), Targets::new(&service, &backend.port, &slices, &Default::default()).unwrap());
             Arc::new(Action { shares: vec![Share { backend: Ok(backend), weight: 1, filters: Filters::default() }], ..Action::default() })
         };
         let (tcp, udp) = (to(Port::Number(53)), to(Port::Datagrams(53)));

@@ -54,6 +54,7 @@ impl Drop for Reservation {
     }
 }
 
+#[derive(Clone)]
 pub struct Space {
     directory: PathBuf,
     memory: Arc<Quota>,

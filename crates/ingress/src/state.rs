@@ -32,6 +32,8 @@ pub struct State {
     pub metrics: Arc<Metrics>,
     /// For requests that match no rule.
     pub unrouted: Arc<RouteMetrics>,
+    /// The routes and certificates of the Gateways that have their own address.
+    pub gateways: RwLock<HashMap<IpAddr, Arc<State>>>,
 }
 
 /// Replaced as a whole when an object changes.
@@ -66,6 +68,24 @@ impl State {
             spool_space: Space::new(options.spool_directory.clone()),
             unrouted: metrics.of(&Source::default(), Vec::new()),
             metrics,
+            gateways: RwLock::default(),
         })
+    }
+
+    /// Shares all but the routes and certificates.
+    pub fn for_gateway(&self) -> Self {
+        Self {
+            view: RwLock::default(),
+            certificates: Arc::new(self.certificates.without_hosts()),
+            backends: self.backends.clone(),
+            spool_space: self.spool_space.clone(),
+            cluster_domain: self.cluster_domain.clone(),
+            cluster_cidrs: self.cluster_cidrs.clone(),
+            access_log: self.access_log.clone(),
+            metrics: self.metrics.clone(),
+            unrouted: self.unrouted.clone(),
+            gateways: RwLock::default(),
+            ..*self
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The pods behind a Service's port: the ready ones in turn, or, where none is ready, those that still answer while they end. Pure.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,7 +37,8 @@ pub fn port_of<'s>(service: &'s Service, wanted: &Port) -> Option<&'s ServicePor
 }
 
 impl Targets {
-    pub fn new(service: &Service, wanted: &Port, slices: &[Arc<EndpointSlice>]) -> Option<Self> {
+    /// Pods on `unreachable` nodes are used only if there are no others, since the verdict may be wrong.
+    pub fn new(service: &Service, wanted: &Port, slices: &[Arc<EndpointSlice>], unreachable: &BTreeSet<String>) -> Option<Self> {
         let port = port_of(service, wanted)?;
         let protocol = match port.app_protocol.as_deref() {
             Some("kubernetes.io/h2c" | "grpc") => Protocol::Http2,
@@ -44,7 +46,12 @@ impl Targets {
             _ => Protocol::Http,
         };
         let choose = |is_wanted: fn(&Endpoint) -> bool| {
-            let mut found: Vec<SocketAddr> = slices.iter().flat_map(|slice| of_slice(slice, port, is_wanted)).collect();
+            let is_usable =
+                |endpoint: &Endpoint| is_wanted(endpoint) && !endpoint.node_name.as_ref().is_some_and(|node| unreachable.contains(node));
+            let mut found: Vec<SocketAddr> = slices.iter().flat_map(|slice| of_slice(slice, port, is_usable)).collect();
+            if found.is_empty() {
+                found.extend(slices.iter().flat_map(|slice| of_slice(slice, port, is_wanted)));
+            }
             found.sort_unstable();
             found.dedup();
             found
@@ -85,7 +92,7 @@ impl Targets {
     }
 }
 
-fn of_slice(slice: &EndpointSlice, port: &ServicePort, is_wanted: fn(&Endpoint) -> bool) -> Vec<SocketAddr> {
+fn of_slice(slice: &EndpointSlice, port: &ServicePort, is_wanted: impl Fn(&Endpoint) -> bool) -> Vec<SocketAddr> {
     let name = port.name.as_deref().unwrap_or_default();
     let numbers = slice.ports.iter().flatten().filter(|port| port.name.as_deref().unwrap_or_default() == name);
     let numbers: Vec<u16> = numbers.filter_map(|port| port.port.and_then(|number| u16::try_from(number).ok())).collect();
@@ -112,12 +119,22 @@ mod tests {
         };
         let some = slice(json!([{"addresses": ["10.0.0.1"]}, {"addresses": ["10.0.0.2"], "conditions": {"ready": true}},
             {"addresses": ["10.0.0.3"], "conditions": {"ready": false, "serving": true}}]));
-        let web = Targets::new(&service, &Port::Number(80), &some).unwrap();
+        let web = Targets::new(&service, &Port::Number(80), &some, &BTreeSet::new()).unwrap();
         let first: Vec<String> = (0..3).map(|_| web.in_turn().next().unwrap().to_string()).collect();
         assert_eq!(first, ["10.0.0.1:8080", "10.0.0.2:8080", "10.0.0.1:8080"]);
         let ending = slice(json!([{"addresses": ["10.0.0.3"], "conditions": {"ready": false, "serving": true}}]));
-        let rpc = Targets::new(&service, &Port::Name("rpc".into()), &ending).unwrap();
+        let rpc = Targets::new(&service, &Port::Name("rpc".into()), &ending, &BTreeSet::new()).unwrap();
         assert_eq!((rpc.in_turn().count(), rpc.protocol), (1, Protocol::Http2));
-        assert!(Targets::new(&service, &Port::Number(81), &some).is_none());
+        assert!(Targets::new(&service, &Port::Number(81), &some, &BTreeSet::new()).is_none());
+    }
+
+    #[test]
+    fn pods_on_unreachable_nodes_are_the_last_resort() {
+        let service = serde_json::from_value(json!({"spec": {"ports": [{"port": 80}]}})).unwrap();
+        let endpoints = [1, 2].map(|n| json!({"addresses": [format!("10.0.0.{n}")], "nodeName": n.to_string()}));
+        let slices = [serde_json::from_value(json!({"addressType": "IPv4", "ports": [{"port": 80}], "endpoints": endpoints})).unwrap()];
+        let without =
+            |nodes: &str| Targets::new(&service, &Port::First, &slices, &nodes.split(' ').map(str::to_owned).collect()).unwrap().addresses;
+        assert_eq!((without("1"), without("1 2").len()), (vec![([10, 0, 0, 2], 80).into()], 2));
     }
 }

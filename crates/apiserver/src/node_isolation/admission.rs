@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use api::StatusError;
 use api::certificates::v1::CertificateSigningRequest;
+use api::coordination::v1::Lease;
 use api::core::v1::{Node, PersistentVolume};
+use api::virtual_ip;
 use base::Boxed;
 use ipnet::IpNet;
 
@@ -29,6 +31,8 @@ pub enum Violation {
     VolumeUpdate,
     #[error("a node can only delete its own released volumes with reclaim policy Delete")]
     VolumeDelete,
+    #[error("in this namespace a node can only write the Leases of load balancer addresses")]
+    Lease,
     #[error("a node cannot delete itself while it has the {0} {1}")]
     Protected(&'static str, String),
     #[error("a node cannot set its own {0}")]
@@ -81,6 +85,12 @@ impl Limits {
         let Some(node) = node_name(request.user).filter(|_| !request.user.is_in(CONTROL_PLANES)) else { return Ok(()) };
         if let Some(csr) = signed_by("kubernetes.io/kubelet-serving") {
             return self.reserved.check_serving_request(&csr?);
+        }
+        if let Some(lease) = request.get::<Lease>().filter(|_| request.namespace == virtual_ip::NAMESPACE) {
+            return require(
+                virtual_ip::is_pool_lease(request.namespace, lease.metadata.name.as_deref().unwrap_or_default()),
+                Violation::Lease,
+            );
         }
         match (request.get::<Node>(), request.old::<Node>()) {
             (Some(new), old) => return self.check_node(node, new, old),

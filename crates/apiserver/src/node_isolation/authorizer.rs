@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::virtual_ip;
 use base::Boxed;
 
 use super::{ALLOWED, ingress, is_policy_definition, volumes};
@@ -29,6 +30,11 @@ impl AgentAuthorizer {
             ("", "configmaps") => reads && request.namespace == "kube-system" && matches!(request.name, "coredns" | "oxikube-ca"),
             ("apiextensions.k8s.io", "customresourcedefinitions") => lists || (reads && is_policy_definition(request.name)),
             ("", "persistentvolumes") => lists || volumes::allows(&self.objects, node, request.verb, request.name),
+            // A create has no name yet; `admission` checks it.
+            ("coordination.k8s.io", "leases") if request.verb == "create" => request.namespace == virtual_ip::NAMESPACE,
+            ("coordination.k8s.io", "leases") => {
+                (reads || matches!(request.verb, "update" | "delete")) && virtual_ip::is_pool_lease(request.namespace, request.name)
+            }
             _ => false,
         }
     }

@@ -34,6 +34,7 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("get list watch", "namespaces", "DNS, and namespace selectors of network policies"),
     ("get list watch", "configmaps:coredns", "the Corefile"),
     ("get list watch", "configmaps:oxikube-ca", "public CA certificates during a rotation"),
+    ("create", "leases", "load balancer addresses; admission allows only their Leases"),
     ("list watch", "networkpolicies", "the policy agent"),
     ("list watch", "clusternetworkpolicies adminnetworkpolicies baselineadminnetworkpolicies", "the policy agent"),
     ("list watch", "customresourcedefinitions", "which policy kinds are installed; other definitions are filtered out"),

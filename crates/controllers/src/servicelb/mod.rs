@@ -1,8 +1,9 @@
-//! Gives Services of type LoadBalancer addresses of nodes, where no cloud has a load balancer for them. Upstream's controller of this name asks a cloud
+//! Gives Services of type LoadBalancer addresses of nodes or of a pool, where no cloud has a load balancer for them. Upstream's controller of this name asks a cloud
 //! (k8s.io/cloud-provider, service/controller.go); its events are kept.
 
 mod ownership;
 mod plan;
+mod pool;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use api::core::v1::{Node, Service};
 use api::discovery::v1::{EndpointConditions, EndpointSlice};
+use api::virtual_ip::IpRange;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue, key_of};
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
@@ -26,12 +28,15 @@ const SERVICE_OF_SLICE: &str = "kubernetes.io/service-name";
 /// Indexes: Services that want addresses here or have some, Services by their node ports and external ports, and slices by their Service.
 const BALANCED: &str = "balanced";
 const BY_PORT: &str = "node-address-port";
+const BY_ADDRESS: &str = "load-balancer-address";
 const BY_SERVICE: &str = "service";
 
 pub struct ServiceLb {
     services: Informer<Service>,
     nodes: Informer<Node>,
     slices: Informer<EndpointSlice>,
+    /// Empty: the nodes' addresses are used.
+    pool: Vec<IpRange>,
     client: Client,
     recorder: Recorder,
     /// Why a Service has no address: said once.
@@ -60,13 +65,23 @@ fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 }
 
 impl ServiceLb {
-    pub fn new(context: &Context) -> Self {
+    pub fn new(context: &Context, pool: &[IpRange]) -> Self {
         let (services, slices) = (context.informer::<Service>(), context.informer::<EndpointSlice>());
         services.index(BALANCED, |service| if is_ours(service) { vec![BALANCED.to_owned()] } else { Vec::new() });
+        services.index(BY_ADDRESS, |service| present(service).iter().map(IpAddr::to_string).collect());
         services.index(BY_PORT, plan::claims);
         slices.index(BY_SERVICE, |slice| service_of(slice).iter().map(ObjectKey::to_string).collect());
         let (client, recorder) = (context.client(SERVICE_ACCOUNT), context.recorder(SERVICE_ACCOUNT));
-        Self { services, nodes: context.informer(), slices, client, recorder, told: Mutex::default(), histories: Mutex::default() }
+        Self {
+            services,
+            nodes: context.informer(),
+            slices,
+            pool: pool.to_vec(),
+            client,
+            recorder,
+            told: Mutex::default(),
+            histories: Mutex::default(),
+        }
     }
 
     /// The nodes that have serving endpoints of a Service.
@@ -144,6 +159,16 @@ impl ServiceLb {
         (ours, delays.into_iter().min())
     }
 
+    fn plan(&self, balanced: Vec<Arc<Service>>) -> Vec<(Arc<Service>, plan::Outcome)> {
+        let keys =
+            |index, value: &str| -> Vec<ObjectKey> { self.services.by_index(index, value).iter().map(|other| key_of(&**other)).collect() };
+        if !self.pool.is_empty() {
+            return pool::plan(balanced, &self.pool, &self.nodes.list(), |ip| !keys(BY_ADDRESS, &ip.to_string()).is_empty());
+        }
+        let kubernetes = self.services.get(Some("default"), "kubernetes");
+        plan::plan(balanced, &self.nodes.list(), kubernetes.as_deref(), |key| self.with_endpoints(key), |claim| keys(BY_PORT, claim))
+    }
+
     fn report(&self, service: &Service, type_: EventType, reason: &'static str, note: String) {
         if self.told.lock().insert(key_of(service), note.clone()).as_ref() != Some(&note) {
             self.recorder.event(&client::object_ref(service), type_, reason, "", note);
@@ -194,10 +219,7 @@ impl Controller for ServiceLb {
         if former.is_empty() && balanced.is_empty() {
             return Ok(next);
         }
-        let kubernetes = self.services.get(Some("default"), "kubernetes");
-        let claimants = |claim: &str| self.services.by_index(BY_PORT, claim).iter().map(|service| key_of(&**service)).collect();
-        let outcomes = plan::plan(balanced, &self.nodes.list(), kubernetes.as_deref(), |key| self.with_endpoints(key), claimants);
-        for (service, outcome) in outcomes {
+        for (service, outcome) in self.plan(balanced) {
             let addresses = match outcome {
                 Ok(addresses) => {
                     self.told.lock().remove(&key_of(&*service));

@@ -73,6 +73,10 @@ pub fn plan(
     let mut taken = api_server_ports(kubernetes);
     let mut decide = |service: &Service| -> Outcome {
         let (key, spec) = (key_of(service), service.spec.as_ref().ok_or("it has no spec")?);
+        let (label, value) = api::virtual_ip::GATEWAY_LABEL;
+        if service.metadata.labels.as_ref().and_then(|labels| labels.get(label)).is_some_and(|found| found == value) {
+            return Err("a Gateway's own address needs load-balancer-pool on every control plane".into());
+        }
         let ports: Vec<String> = spec.ports.iter().flatten().map(|port| port_name(port.port, port)).collect();
         let claimant = |claim: &str| claimants(claim).iter().filter(|other| **other != key).map(|other| format!("service {other}")).min();
         if let Some((port, owner)) = ports.iter().find_map(|port| Some((port, taken.get(port).cloned().or_else(|| claimant(port))?))) {
@@ -159,7 +163,7 @@ fn is_excluded(node: &Node) -> bool {
 }
 
 /// The address that packets to the node carry; an ExternalIP is often translated before they arrive.
-fn internal_ips(node: &Node) -> Vec<IpAddr> {
+pub fn internal_ips(node: &Node) -> Vec<IpAddr> {
     let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     addresses.filter(|address| address.type_ == "InternalIP").filter_map(|address| address.address.parse().ok()).collect()
 }

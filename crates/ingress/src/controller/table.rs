@@ -1,6 +1,6 @@
 //! Builds the routing table and the certificates from the cached objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::core::v1::{Namespace, Node, Service, ServicePort};
@@ -34,7 +34,8 @@ pub struct Table {
     pub classes: Informer<IngressClass>,
     pub ingresses: Informer<Ingress>,
     pub references: References,
-    services: Informer<Service>,
+    pub unreachable: Arc<BTreeSet<String>>,
+    pub services: Informer<Service>,
     slices: Informer<EndpointSlice>,
     namespaces: Informer<Namespace>,
     nodes: Informer<Node>,
@@ -65,6 +66,7 @@ impl Table {
             classes: informers.of(),
             ingresses: informers.of(),
             references: References::new(client, tasks, changed),
+            unreachable: Arc::default(),
             services: informers.of(),
             slices,
             namespaces: informers.of(),
@@ -138,7 +140,7 @@ impl Table {
         for backend in routes.backends().chain(&extra).chain(plan.whole.values().flat_map(|action| action.backends())) {
             let Some(service) = self.services.get(Some(&backend.namespace), &backend.service) else { continue };
             let slices = self.slices.by_index(BY_SERVICE, &format!("{}/{}", backend.namespace, backend.service));
-            if let Some(mut found) = Targets::new(&service, &backend.port, &slices) {
+            if let Some(mut found) = Targets::new(&service, &backend.port, &slices, &self.unreachable) {
                 let port = port_of(&service, &backend.port).and_then(|port| port.name.clone());
                 let place = |port| (backend.namespace.clone(), backend.service.clone(), port);
                 let trust = plan.trusts.get(&place(port)).or_else(|| plan.trusts.get(&place(None)));

@@ -2,6 +2,7 @@
 //!
 //! `definitions` has the kinds, `types` what is read of them; `plan` makes of all objects the rules and their statuses, `rules` one route's, `trust` whom pods are believed to be.
 
+pub(crate) mod addresses;
 mod definitions;
 mod plan;
 mod rules;
@@ -159,6 +160,7 @@ impl Objects {
             ports: wanted,
             refused,
             reached_at,
+            virtual_ips: None,
             now: base::clock::now(),
             lookup,
         })

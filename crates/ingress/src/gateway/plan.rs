@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use api::core::v1::Service;
 use api::selector::Selector;
+use api::virtual_ip::Forward;
 use hashbrown::HashMap;
 use jiff::Timestamp;
 use rustls::sign::CertifiedKey;
@@ -43,6 +44,20 @@ pub struct Plan {
     pub certificates: HashMap<u16, ByHost>,
     pub trusts: Trusts,
     pub statuses: Vec<Status>,
+    /// With virtual IPs: what each Gateway serves, by its index in the world.
+    pub dedicated: BTreeMap<usize, Plan>,
+    /// The addresses and ports of such a Gateway.
+    pub forwards: BTreeSet<Forward>,
+}
+
+impl Plan {
+    /// A UDP socket cannot tell which virtual IP a datagram was sent to, so UDP ports stay unique among all Gateways.
+    fn scope(&mut self, gateway: Option<usize>, is_udp: bool) -> &mut Self {
+        match gateway.filter(|_| !is_udp) {
+            Some(at) => self.dedicated.entry(at).or_default(),
+            None => self,
+        }
+    }
 }
 
 pub struct World<'a> {
@@ -58,6 +73,8 @@ pub struct World<'a> {
     pub ports: BTreeMap<Gate, Traffic>,
     pub refused: HashMap<Gate, String>,
     pub reached_at: &'a [IpAddr],
+    /// Those of each Gateway, if there is a load balancer pool. Hosts then need no owners.
+    pub virtual_ips: Option<Vec<Vec<IpAddr>>>,
     /// Decided from `claimants`, before `plan` is called.
     pub owners: Arc<Owners>,
     pub now: Timestamp,
@@ -72,6 +89,8 @@ pub struct Listener<'a> {
     pub conflict: Option<Fault>,
     pub unresolved: Option<Fault>,
     pub attached: usize,
+    /// The index of its Gateway, if that has its own addresses.
+    scope: Option<usize>,
     namespace: &'a str,
     pattern: Arc<str>,
     certificate: Option<Arc<CertifiedKey>>,
@@ -148,7 +167,7 @@ fn serve(listeners: &mut [Vec<Listener<'_>>], plan: &mut Plan) {
         let (port, mode, Some(traffic)) = (listener.spec.port, mode(listener.spec), traffic(listener.spec)) else { continue };
         let is_whole = [Traffic::Tcp, Traffic::Udp].contains(&traffic);
         // A TLS listener may join an older HTTPS one, because it then gets only the names that its routes list.
-        let key = |is_http: bool| (traffic.at(port), listener.pattern.clone(), is_http);
+        let key = |is_http: bool| (listener.scope.filter(|_| traffic != Traffic::Udp), traffic.at(port), listener.pattern.clone(), is_http);
         let place = key(mode == Mode::Http);
         if taken.get(&place).or(taken.get(&key(false))).is_some_and(|former| is_whole || *former != mode) {
             listener.refused = Some(("PortUnavailable", format!("an older Gateway has port {port} for other connections")));
@@ -158,6 +177,7 @@ fn serve(listeners: &mut [Vec<Listener<'_>>], plan: &mut Plan) {
         if is_whole {
             continue;
         }
+        let plan = plan.scope(listener.scope, false);
         plan.listeners.entry(port).or_default().push(&listener.pattern, listener.namespace, mode);
         if let Some(key) = &listener.certificate {
             let hosts = plan.certificates.entry(port).or_default();
@@ -169,7 +189,7 @@ fn serve(listeners: &mut [Vec<Listener<'_>>], plan: &mut Plan) {
 impl World<'_> {
     pub fn plan(&self) -> Plan {
         let mut plan = Plan::default();
-        let mut listeners: Vec<Vec<Listener<'_>>> = self.gateways.iter().map(|gateway| self.listeners(gateway)).collect();
+        let mut listeners: Vec<Vec<Listener<'_>>> = (0..self.gateways.len()).map(|at| self.listeners(at)).collect();
         serve(&mut listeners, &mut plan);
         let mut uses = Uses::new();
         for (kind, route) in &self.routes {
@@ -180,12 +200,26 @@ impl World<'_> {
         plan.trusts = trusts;
         plan.statuses.extend(statuses);
         plan.statuses.extend(self.classes.iter().filter_map(|class| status::class(class, self.now)));
-        let gateways = self.gateways.iter().zip(&listeners);
-        plan.statuses.extend(gateways.filter_map(|(gateway, listeners)| status::gateway(gateway, listeners, self.reached_at, self.now)));
+        for (at, (gateway, listeners)) in self.gateways.iter().zip(&listeners).enumerate() {
+            let own = self.virtual_ips.as_ref().map(|all| &all[at][..]);
+            plan.statuses.extend(status::gateway(gateway, listeners, own.unwrap_or(self.reached_at), self.now));
+            // A port that was refused may be another program's, which the virtual IP must not expose.
+            for Gate { port, is_udp } in
+                listeners.iter().filter(|one| one.is_served()).filter_map(|one| Some(traffic(one.spec)?.at(one.spec.port)))
+            {
+                plan.scope(self.scope(at), false).forwards.extend(own.into_iter().flatten().map(|ip| Forward { ip: *ip, port, is_udp }));
+            }
+        }
+        plan.dedicated.values_mut().for_each(|dedicated| dedicated.trusts.clone_from(&plan.trusts));
         plan
     }
 
-    fn listeners<'g>(&self, gateway: &'g Object<GatewaySpec>) -> Vec<Listener<'g>> {
+    fn scope(&self, gateway: usize) -> Option<usize> {
+        self.virtual_ips.as_ref().map(|_| gateway)
+    }
+
+    fn listeners<'g>(&'g self, at: usize) -> Vec<Listener<'g>> {
+        let gateway = &self.gateways[at];
         let listener = |spec: &'g ListenerSpec| {
             let refused = match traffic(spec) {
                 None => {
@@ -209,7 +243,7 @@ impl World<'_> {
             let (namespace, pattern) = (gateway.namespace(), Arc::<str>::from(hosts::pattern(&spec.hostname)));
             let is_foreign = !pattern.starts_with('.') && !self.owners.of(spec.port, &pattern).permits(namespace);
             let conflict = conflict(&gateway.spec, spec).or_else(|| is_foreign.then(foreign_host));
-            Listener { spec, kinds, refused, conflict, unresolved, attached: 0, namespace, pattern, certificate }
+            Listener { spec, kinds, refused, conflict, unresolved, attached: 0, scope: self.scope(at), namespace, pattern, certificate }
         };
         gateway.spec.listeners.iter().map(listener).collect()
     }
@@ -280,13 +314,14 @@ impl World<'_> {
             let Some(at) = self.parent(route, parent) else { continue };
             let outcome = self.attach(kind, route, parent, &self.gateways[at], &mut listeners[at]);
             if let Ok(found) = &outcome {
-                places.extend(found.iter().map(|place| (self.gateways[at].namespace(), place.clone())));
+                places.extend(found.iter().map(|place| (self.scope(at), self.gateways[at].namespace(), place.clone())));
                 let backends = compiled.rules.iter().flat_map(|(_, action)| action.backends());
                 uses.extend(backends.map(|backend| (at, backend.namespace.clone(), backend.service.clone())));
             }
             parents.push((parent, status::of_route(outcome.err(), &compiled)));
         }
-        for (namespace, (port, listener, host)) in places {
+        for (scope, namespace, (port, listener, host)) in places {
+            let plan = plan.scope(scope, whole(kind) == Some(Traffic::Udp));
             if let Some(traffic) = whole(kind) {
                 // Nothing tells connections apart, so one rule has them all.
                 if let Some((_, action)) = compiled.rules.first() {

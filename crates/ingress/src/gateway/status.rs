@@ -126,6 +126,8 @@ pub fn gateway(gateway: &Object<GatewaySpec>, listeners: &[Listener<'_>], reache
         ))
     } else if wrong.len() == listeners.len() {
         Some(("Invalid", "no listener can be served".to_owned()))
+    } else if own.is_empty() {
+        Some(("AddressNotAssigned", "no node serves ingress, or load-balancer-pool has no free address".to_owned()))
     } else {
         None
     };

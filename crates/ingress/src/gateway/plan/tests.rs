@@ -51,6 +51,7 @@ fn world(listeners: Value, routes: Vec<(&'static str, Object<RouteSpec>)>) -> Wo
         tls_policies: Vec::new(),
         refused: HashMap::from([(Traffic::Http.at(22), "port 22 cannot be opened".to_owned())]),
         reached_at: &REACHED_AT,
+        virtual_ips: None,
         owners: Arc::default(),
         now: Timestamp::UNIX_EPOCH,
         lookup: &Cluster,
@@ -254,4 +255,17 @@ fn client_certificate_validation_fails_closed() {
     let mut world = world(json!([listener(443), listener(444)]), Vec::new());
     world.gateways[0].spec.tls = json!({"frontend": {"default": {"validation": {}}, "perPort": [{"port": 444, "tls": {}}]}});
     assert_eq!(world.plan().listeners.keys().collect::<Vec<_>>(), [&444]);
+}
+
+#[test]
+fn gateways_with_their_own_addresses_share_no_routes() {
+    let listeners = json!([{"name": "web", "port": 80, "protocol": "HTTP"}, {"name": "ssh", "port": 22, "protocol": "TCP"}]);
+    let route = object("infra", "r", json!({"parentRefs": [{"name": "second"}], "rules": [{"backendRefs": [{"name": "s", "port": 80}]}]}));
+    let mut world = world(listeners.clone(), vec![("HTTPRoute", route)]);
+    world.gateways.push(object("infra", "second", json!({"listeners": listeners})));
+    world.virtual_ips = Some(vec![Vec::new(), vec![REACHED_AT[0]]]);
+    let plan = world.plan();
+    assert_eq!([&plan, &plan.dedicated[&0], &plan.dedicated[&1]].map(|plan| plan.entries.len()), [0, 0, 1]);
+    assert_eq!(plan.dedicated[&1].forwards, [Forward { ip: REACHED_AT[0], port: 80, is_udp: false }].into());
+    assert_eq!(wrong(&plan.statuses[1].value["conditions"]), "Programmed=AddressNotAssigned");
 }

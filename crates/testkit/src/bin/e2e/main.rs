@@ -13,6 +13,7 @@ mod bootstrap;
 mod ca_rotation;
 mod charts;
 mod cloud;
+mod cluster_upgrade;
 mod configuration;
 mod crds;
 mod daemon;
@@ -24,6 +25,7 @@ mod etcd_proxies;
 mod examples;
 mod exposure;
 mod external_runtime;
+mod failover;
 mod failures;
 mod file_limit;
 mod graceful;
@@ -57,6 +59,7 @@ mod packages;
 mod permissions;
 mod planes;
 mod plugin;
+mod pod_certificates;
 mod policies;
 mod programs;
 mod recovery;
@@ -78,8 +81,10 @@ mod termination;
 mod third_party_cni;
 mod topology;
 mod upgrades;
+mod virtual_ips;
 mod volumes;
 mod why;
+mod witness;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -147,6 +152,11 @@ const HOST_TESTS: &[HostTest] = &[
     ("upgrades::kubeadm", kubeadm::changes),
     ("configuration::one_node_through_its_life", configuration::run),
     ("ingress::on_a_worker", ingress_workers::run),
+    ("virtual_ips::api_services_and_gateways", virtual_ips::run),
+    ("cluster_upgrade::versions_and_binaries", cluster_upgrade::run),
+    ("witness::two_control_planes_and_a_witness", witness::run),
+    ("failover::a_control_plane_loses_its_link", failover::run),
+    ("pod_certificates::conformance_of_1_37", pod_certificates::run),
     ("safety::ha_cluster_survives", safety::run),
     ("upgrades::kubeadm_planes", kubeadm_planes::run),
     ("upgrades::planes", upgrades::run),
