@@ -9,6 +9,8 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
 use api::core::v1::Node;
+use api::meta::v1::ObjectMeta;
+use api::selector::Selector;
 use base::Tasks;
 use kube::Client;
 use parking_lot::{Mutex, RwLock};
@@ -252,6 +254,10 @@ impl<K: Object> Informer<K> {
         self.shared.cache.read().len()
     }
 
+    pub fn len_in(&self, namespace: &str) -> usize {
+        self.shared.cache.read().len_in(namespace)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -266,6 +272,31 @@ impl<K: Object> Informer<K> {
     /// The objects that the index `name` has under `value`, in no order. Empty when there is no such index.
     pub fn by_index(&self, name: &str, value: &str) -> Vec<Arc<K>> {
         self.shared.cache.read().by_index(name, value).into_iter().map(typed).collect()
+    }
+
+    /// The length of [`Self::by_index`], in constant time.
+    pub fn count_by_index(&self, name: &str, value: &str) -> usize {
+        self.shared.cache.read().slots(name, value).map_or(0, |slots| slots.len())
+    }
+
+    /// The objects of a namespace that match, in no order. The first call builds an index of labels.
+    pub fn select(&self, namespace: &str, selector: &Selector) -> Vec<Arc<K>> {
+        if !self.shared.cache.read().has_label_index() {
+            self.shared.cache.write().index_labels();
+        }
+        self.shared.cache.read().select(namespace, selector).into_iter().map(typed).collect()
+    }
+
+    /// Enables [`Self::selecting`]. A kind has one selector, so only the first call has an effect.
+    pub fn index_selectors(&self, selector_of: fn(&K) -> Option<Selector>) -> &Self {
+        let selector_of = move |object: &dyn AnyObject| (object as &dyn Any).downcast_ref().and_then(selector_of);
+        self.shared.cache.write().index_selectors(Box::new(selector_of));
+        self
+    }
+
+    /// The objects in the namespace of `target` whose selectors match its labels.
+    pub fn selecting(&self, target: &ObjectMeta) -> Vec<Arc<K>> {
+        self.shared.cache.read().selecting(target).into_iter().map(typed).collect()
     }
 
     /// Calls `handler` for every object there is (as `Added`) and for every later change, in order, from the informer's task. It must be quick (put a key

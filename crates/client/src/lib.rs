@@ -10,6 +10,7 @@ mod erased;
 mod events;
 pub mod informer;
 pub mod known;
+pub mod labels;
 pub mod leader;
 pub mod limit;
 pub mod meta;
@@ -21,6 +22,8 @@ pub mod recorder;
 pub mod script;
 pub mod servers;
 mod trust;
+mod versions;
+pub mod visits;
 pub mod watch;
 
 pub use api::Api;
@@ -32,4 +35,5 @@ pub use meta::{Object, ObjectKey, controller_of, is_controlled_by, key_of, objec
 pub use node_annotation::annotate_node;
 pub use queue::{QueueObserver, WorkQueue};
 pub use recorder::{EventType, Recorder};
+pub use versions::for_release;
 pub use watch::Selection;

@@ -22,7 +22,7 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A watch that ends sooner than this and brought nothing counts as a failure.
 const SHORT_WATCH: Duration = Duration::from_secs(1);
 /// Failures that lie so far apart have nothing to do with each other.
-const LONG_WATCH: Duration = Duration::from_secs(60);
+const LONG_WATCH: Duration = Duration::from_secs(10);
 
 /// Which objects of a collection: a field selector and a label selector, both may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

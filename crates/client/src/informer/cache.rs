@@ -2,12 +2,16 @@
 
 use std::hash::BuildHasher;
 
+use api::meta::v1::ObjectMeta;
+use api::selector::Selector;
 use base::hash::{HashMap, HashSet, RandomState};
 use hashbrown::HashTable;
 use slab::Slab;
 
 use super::{AnyDelta, Delta};
 use crate::erased::{AnyArc, AnyObject};
+use crate::labels::{LabelIndex, SelectorIndex};
+use crate::visits;
 
 /// An object keeps its place while it exists: most changes touch no table of names and no index.
 type SlotIndex = usize;
@@ -19,12 +23,16 @@ pub(super) struct Cache {
     names: HashMap<String, HashTable<SlotIndex>>,
     hasher: RandomState,
     indexes: Vec<Index>,
+    labels: Option<LabelIndex>,
+    selectors: Option<(SelectorOf, SelectorIndex<SlotIndex>)>,
     /// While a list runs over a filled cache: what it has named so far.
     listed: Option<HashSet<SlotIndex>>,
 }
 
 /// Names the entries under which an index has an object.
 pub(super) type Values = Box<dyn Fn(&dyn AnyObject) -> Vec<String> + Send + Sync>;
+
+pub(super) type SelectorOf = Box<dyn Fn(&dyn AnyObject) -> Option<Selector> + Send + Sync>;
 
 struct Index {
     name: &'static str,
@@ -42,10 +50,12 @@ impl Cache {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &AnyArc> {
+        visits::add(self.len());
         self.objects.iter().map(|(_, object)| object)
     }
 
     pub fn iter_in(&self, namespace: &str) -> impl Iterator<Item = &AnyArc> {
+        visits::add(self.len_in(namespace));
         self.names.get(namespace).into_iter().flatten().map(|place| &self.objects[*place])
     }
 
@@ -62,9 +72,75 @@ impl Cache {
         self.indexes.push(index);
     }
 
+    pub fn len_in(&self, namespace: &str) -> usize {
+        self.names.get(namespace).map_or(0, HashTable::len)
+    }
+
+    pub fn slots(&self, name: &str, value: &str) -> Option<&HashSet<SlotIndex>> {
+        self.indexes.iter().find(|index| index.name == name)?.entries.get(value)
+    }
+
     pub fn by_index(&self, name: &str, value: &str) -> Vec<AnyArc> {
-        let places = self.indexes.iter().find(|index| index.name == name).and_then(|index| index.entries.get(value));
-        places.map(|places| places.iter().map(|place| self.objects[*place].clone()).collect()).unwrap_or_default()
+        let Some(places) = self.slots(name, value) else { return Vec::new() };
+        visits::add(places.len());
+        places.iter().map(|place| self.objects[*place].clone()).collect()
+    }
+
+    pub fn has_label_index(&self) -> bool {
+        self.labels.is_some()
+    }
+
+    pub fn index_labels(&mut self) {
+        self.labels.get_or_insert_with(|| {
+            let mut index = LabelIndex::default();
+            self.objects.iter().for_each(|(place, object)| index.insert(place as u32, namespace_of(object), object.meta().labels.as_ref()));
+            index
+        });
+    }
+
+    pub fn select(&self, namespace: &str, selector: &Selector) -> Vec<AnyArc> {
+        let matches = |object: &&AnyArc| namespace_of(object) == namespace && selector.matches_opt(object.meta().labels.as_ref());
+        match self.labels.as_ref().and_then(|index| index.candidates(namespace, selector.requirements())) {
+            Some(places) => places.into_iter().map(|place| &self.objects[place as usize]).filter(matches).cloned().collect(),
+            None => self.iter_in(namespace).filter(matches).cloned().collect(),
+        }
+    }
+
+    pub fn index_selectors(&mut self, selector_of: SelectorOf) {
+        self.selectors.get_or_insert_with(|| {
+            let mut index = SelectorIndex::default();
+            for (place, object) in &self.objects {
+                if let Some(selector) = selector_of(&**object) {
+                    index.insert(place, namespace_of(object), selector.requirements());
+                }
+            }
+            (selector_of, index)
+        });
+    }
+
+    pub fn selecting(&self, target: &ObjectMeta) -> Vec<AnyArc> {
+        let Some((selector_of, index)) = &self.selectors else { return Vec::new() };
+        let (namespace, labels) = (target.namespace.as_deref().unwrap_or_default(), target.labels.as_ref());
+        let matches = |object: &AnyArc| {
+            namespace_of(object) == namespace && selector_of(&**object).is_some_and(|selector| selector.matches_opt(labels))
+        };
+        index.candidates(namespace, labels).into_iter().map(|place| self.objects[place].clone()).filter(matches).collect()
+    }
+
+    fn reindex(&mut self, place: SlotIndex, old: Option<&AnyArc>, new: Option<&AnyArc>) {
+        self.indexes.iter_mut().for_each(|index| index.change(place, old, new));
+        let [before, after] = [old, new].map(|object| object.and_then(|object| object.meta().labels.as_ref()));
+        let namespace = old.or(new).map_or("", namespace_of);
+        if let Some(index) = self.labels.as_mut().filter(|_| before != after) {
+            index.remove(place as u32, namespace, before);
+            index.insert(place as u32, namespace, after);
+        }
+        if let Some((selector_of, index)) = &mut self.selectors {
+            match new.and_then(|object| selector_of(&**object)) {
+                Some(selector) => index.insert(place, namespace, selector.requirements()),
+                None => index.remove(&place),
+            }
+        }
     }
 
     pub fn begin_list(&mut self) {
@@ -93,7 +169,7 @@ impl Cache {
             return Vec::new();
         }
         let old = std::mem::replace(&mut self.objects[place], object.clone());
-        self.indexes.iter_mut().for_each(|index| index.change(place, Some(&old), Some(&object)));
+        self.reindex(place, Some(&old), Some(&object));
         if old.meta().uid == object.meta().uid {
             vec![Delta::Updated { old, new: object }]
         } else {
@@ -112,7 +188,7 @@ impl Cache {
         let place = self.objects.insert(object.clone());
         let hash = |place: &SlotIndex| self.hasher.hash_one(name_of(&self.objects[*place]));
         self.names.entry_ref(namespace_of(object)).or_default().insert_unique(hash(&place), place, hash);
-        self.indexes.iter_mut().for_each(|index| index.change(place, None, Some(object)));
+        self.reindex(place, None, Some(object));
         place
     }
 
@@ -126,7 +202,7 @@ impl Cache {
                 self.names.remove(namespace_of(&old));
             }
         }
-        self.indexes.iter_mut().for_each(|index| index.change(place, Some(&old), None));
+        self.reindex(place, Some(&old), None);
         old
     }
 }
