@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::features::Features;
+use api::release::Release;
 use base::flags::{Flags, Further, Table};
 use client::LeaderOptions;
 use serve::flags::CertificateFiles;
@@ -34,6 +35,8 @@ impl Table for Taken {
 /// kube-scheduler's flags.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Options {
+    #[command(flatten)]
+    pub command_line: serve::CommandLine<Options>,
     /// Configuration file; its values take precedence over flags
     #[arg(long)]
     pub config: Option<PathBuf>,
@@ -69,6 +72,9 @@ pub struct Options {
     /// Maximum time an unschedulable pod waits before it is retried
     #[arg(long, default_value = "5m", value_parser = base::duration::parse)]
     pub pod_max_in_unschedulable_pods_duration: Duration,
+    /// Kubernetes release whose behaviour and feature gates to use
+    #[arg(long, value_parser = Release::emulated, default_value_t)]
+    pub emulated_version: Release,
     /// Feature gates: NAME=true,...
     #[arg(long, value_delimiter = ',')]
     pub feature_gates: Vec<String>,
@@ -87,24 +93,12 @@ impl Default for Options {
     }
 }
 
-/// The features that act here.
-const ACTING: &[&str] = &[
-    "DRADeviceTaintRules",
-    "DRAExtendedResource",
-    "DRAWorkloadResourceClaims",
-    "GangScheduling",
-    "GenericWorkload",
-    "NodeDeclaredFeatures",
-    "SchedulerPopFromBackoffQ",
-    "TopologyAwareWorkloadScheduling",
-    "WorkloadAwarePreemption",
-];
-
 impl Options {
     /// With what the configuration file says about the process as a whole.
     pub fn resolve(mut self) -> Result<Self, SchedulerError> {
         self.further.check().map_err(SchedulerError::Config)?;
-        let mut idle = [self.further.ignored(), self.features()?.idle(ACTING)].concat();
+        self.features()?;
+        let mut idle = self.further.ignored();
         if self.config.is_some() {
             let file = self.file()?;
             file.leader_election.apply(&mut self)?;
@@ -119,7 +113,12 @@ impl Options {
     }
 
     pub fn features(&self) -> Result<Features, SchedulerError> {
-        Features::parse(&self.feature_gates).map_err(|why| SchedulerError::Config(format!("--feature-gates: {why}")))
+        Features::parse(self.emulated_version, &self.feature_gates).map_err(|why| SchedulerError::Config(format!("--feature-gates: {why}")))
+    }
+
+    /// For `/flagz`, `/statusz` and the feature metrics. Invalid gates are reported at startup, not here.
+    pub fn diagnostics(&self) -> serve::Diagnostics {
+        serve::Diagnostics::new("kube-scheduler", self.features().unwrap_or_default(), self.command_line.flags())
     }
 
     /// What plugins are there and what they are told.

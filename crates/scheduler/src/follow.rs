@@ -6,7 +6,7 @@ use api::apps::v1::{ReplicaSet, StatefulSet};
 use api::core::v1::{Namespace, ReplicationController, Service};
 use api::policy::v1::PodDisruptionBudget;
 use api::resource::v1beta2::DeviceTaintRule;
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use client::{Delta, Informer, Informers, Object};
 
 use crate::framework::ClusterEvent;
@@ -67,10 +67,8 @@ pub(crate) async fn start(shared: &Arc<Shared>, informers: &Informers) -> Follow
     let replication = controllers::<ReplicationController>(shared, informers, |object| {
         object.spec.iter_mut().for_each(|spec| spec.template = None);
     });
-    let sets = controllers::<ReplicaSet>(shared, informers, |object| object.spec.iter_mut().for_each(|spec| spec.template = None));
-    let stateful = controllers::<StatefulSet>(shared, informers, |object| {
-        object.spec.iter_mut().for_each(|spec| spec.template = Default::default());
-    });
+    let sets = controllers::<ReplicaSet>(shared, informers, |object| object.spec.template = None);
+    let stateful = controllers::<StatefulSet>(shared, informers, |object| object.spec.template = Default::default());
     let budgets = follow::<PodDisruptionBudget>(shared, informers, |cluster, delta| cluster.budgets.changed(delta));
     tokio::join!(namespaces.synced(), services.synced(), replication.synced(), sets.synced(), stateful.synced(), budgets.synced());
     Followed { _namespaces: namespaces, _services: services, _controllers: (replication, sets, stateful), _budgets: budgets }

@@ -4,10 +4,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use client::ObjectKey;
 use tokio::time::Instant;
 
+use crate::changes;
 use crate::cycle::{self, Chance};
 use crate::framework::ClusterEvent;
 use crate::no_fit::NoFit;
@@ -20,6 +21,7 @@ use crate::state::{PodInfo, groups};
 /// What is written to a PodGroup's condition PodGroupScheduled.
 pub struct Report {
     pub group: Arc<PodGroup>,
+    pub condition: &'static str,
     pub is_scheduled: bool,
     pub reason: &'static str,
     pub message: String,
@@ -44,6 +46,10 @@ impl Placer {
         let key = groups::of(&pod.pod)?;
         let profile = self.rules.profile(pod)?;
         profile.at(&profile.stages.permit).any(|plugin| plugin.name() == NAME).then_some(key)
+    }
+
+    fn group_condition(&self) -> &'static str {
+        if self.cluster.features.includes(changes::INITIALLY_SCHEDULED) { "PodGroupInitiallyScheduled" } else { "PodGroupScheduled" }
     }
 
     /// Others of the group may fit beside a pod that waits for them.
@@ -151,7 +157,7 @@ impl Placer {
                 None => self.reject(queued, no_fit, now),
             }
         }
-        let report = object.map(|group| Report { group, is_scheduled, reason, message });
+        let report = object.map(|group| Report { group, condition: self.group_condition(), is_scheduled, reason, message });
         self.done.extend(report.filter(Report::is_news).map(Next::Group));
     }
 
@@ -174,7 +180,7 @@ impl Report {
     /// A group that was scheduled once stays so, whatever becomes of pods that come later.
     fn is_news(&self) -> bool {
         let conditions = self.group.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let known = conditions.into_iter().find(|condition| condition.type_ == "PodGroupScheduled");
+        let known = conditions.into_iter().find(|condition| condition.type_ == self.condition);
         known.is_none_or(|known| known.status != "True" && (known.reason != self.reason || known.message != self.message))
     }
 }

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod advice;
+mod changes;
 pub mod config;
 pub mod cycle;
 #[cfg(test)]

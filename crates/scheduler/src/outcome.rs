@@ -3,7 +3,7 @@
 use api::core::v1::{Binding, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use api::meta::v1::ObjectMeta;
 use api::resource::v1::ResourceClaim;
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use client::{Api, EventType};
 use client::{Client, Recorder};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
@@ -128,7 +128,7 @@ impl Outcomes {
     pub async fn report_group(&self, report: &Report) {
         let key = client::key_of(&*report.group);
         let status = if report.is_scheduled { "True" } else { "False" };
-        let condition = json!({ "type": "PodGroupScheduled", "status": status, "reason": report.reason, "message": report.message,
+        let condition = json!({ "type": report.condition, "status": status, "reason": report.reason, "message": report.message,
             "observedGeneration": report.group.metadata.generation, "lastTransitionTime": now() });
         let patch = json!({ "metadata": { "uid": report.group.metadata.uid }, "status": { "conditions": [condition] } });
         let groups = Api::<PodGroup>::namespaced(self.client.clone(), &key.namespace);

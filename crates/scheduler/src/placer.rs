@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::{Node, PodResourceClaimStatus};
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use base::clock;
 use client::known::KnownPod;
 use client::{Delta, ObjectKey};
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::advice::EXTENDER;
+use crate::changes;
 use crate::cycle::{self, Chance};
 use crate::framework::{ClusterEvent, Events, VolumeWrite};
 use crate::gangs::Report;
@@ -190,13 +191,17 @@ impl Placer {
     }
 
     pub(crate) fn reject(&mut self, queued: QueuedPod, no_fit: NoFit, now: Instant) {
-        let message = no_fit.message;
+        let mut message = no_fit.message;
         if no_fit.is_error {
             self.queue.put_back(queued.clone(), now);
             let outcome = Outcome { reason: "SchedulerError", message, ..Outcome::default() };
             return self.done.push_back(Next::Decided(queued, Err(outcome)));
         }
         let room = preemption::best(no_fit.rooms);
+        if let Some(room) = room.as_ref().filter(|_| self.cluster.features.includes(changes::REPORTS_PREEMPTION)) {
+            let (node, victims) = (&room.node, room.victims.len());
+            message += &format!(" preemption: found a potential placement for pod on node {node}, preempting {victims} victims");
+        }
         match &room {
             Some(room) => self.cluster.nominate(&queued.pod, &room.node),
             None if no_fit.forget_nomination => self.cluster.forget_nomination(&queued.pod.uid),
@@ -363,7 +368,15 @@ impl Placer {
     }
 
     pub fn group_changed(&mut self, delta: &Delta<PodGroup>) {
-        self.change_group(&client::key_of(&**delta.object()), |groups| groups.changed(delta));
+        let key = client::key_of(&**delta.object());
+        self.change_group(&key, |groups| groups.changed(delta));
+        // The group may fit with a lower minCount.
+        if matches!(delta, Delta::Updated { old, new } if old.spec != new.spec)
+            && let Some(group) = self.cluster.groups.get(&key)
+        {
+            group.without_node().for_each(|uid| _ = self.queue.retry(uid, clock::monotonic()));
+            self.wake.notify_one();
+        }
     }
 
     /// Somebody else may promise a node, too. What an event does not know yet of our own promises stays.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use api::features::{Features, Gate};
 use api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use client::{Delta, Informer, Informers, Object};
@@ -21,7 +22,7 @@ pub(crate) struct Followed {
     _classes: Informer<StorageClass>,
     _attachments: Informer<VolumeAttachment>,
     _drivers: (Informer<CSIDriver>, Informer<CSINode>, Informer<CSIStorageCapacity>),
-    _devices: (Informer<ResourceClaim>, Informer<ResourceSlice>, Informer<DeviceClass>),
+    _devices: Option<(Informer<ResourceClaim>, Informer<ResourceSlice>, Informer<DeviceClass>)>,
 }
 
 fn known<K: Object<DynamicType = ()>>(
@@ -40,7 +41,7 @@ fn known<K: Object<DynamicType = ()>>(
 }
 
 /// Fills the cluster's state with everything about volumes, and wakes pods that wait for it.
-pub(crate) async fn follow(shared: &Arc<Shared>, informers: &Informers) -> Followed {
+pub(crate) async fn follow(shared: &Arc<Shared>, informers: &Informers, features: &Features) -> Followed {
     let (claims, volumes) = (informers.of::<PersistentVolumeClaim>(), informers.of::<PersistentVolume>());
     let on = shared.clone();
     claims.on_change(move |delta| {
@@ -68,17 +69,22 @@ pub(crate) async fn follow(shared: &Arc<Shared>, informers: &Informers) -> Follo
     let drivers = known(shared, informers, |cluster| &mut cluster.volumes.drivers);
     let nodes = known(shared, informers, |cluster| &mut cluster.volumes.nodes);
     let capacities = known(shared, informers, |cluster| &mut cluster.volumes.capacities);
-    let devices = (
-        known(shared, informers, |cluster| &mut cluster.devices.claims),
-        known(shared, informers, |cluster| &mut cluster.devices.slices),
-        known(shared, informers, |cluster| {
-            // Whether a node lacks a resource may depend on them.
-            cluster.looks = FilterCache::default();
-            &mut cluster.devices.classes
-        }),
-    );
+    let devices = features.has(Gate::DynamicResourceAllocation).then(|| {
+        (
+            known(shared, informers, |cluster| &mut cluster.devices.claims),
+            known(shared, informers, |cluster| &mut cluster.devices.slices),
+            known(shared, informers, |cluster| {
+                // Whether a node lacks a resource may depend on them.
+                cluster.looks = FilterCache::default();
+                &mut cluster.devices.classes
+            }),
+        )
+    });
     tokio::join!(claims.synced(), volumes.synced(), classes.synced(), drivers.synced(), nodes.synced(), capacities.synced());
-    tokio::join!(devices.0.synced(), devices.1.synced(), devices.2.synced(), attachments.synced());
+    attachments.synced().await;
+    if let Some((claims, slices, classes)) = &devices {
+        tokio::join!(claims.synced(), slices.synced(), classes.synced());
+    }
     Followed {
         _claims: claims,
         _volumes: volumes,
@@ -123,7 +129,7 @@ impl Shared {
     /// An error without a text: the pod is gone.
     async fn pre_bind(&self, pod: &PodInfo, node: &str) -> Result<(), Option<String>> {
         let mut changes = self.changes.subscribe();
-        let (mut written, mut is_told) = (false, false);
+        let (mut written, mut nominates) = (false, self.state.lock().cluster.features.has(Gate::NominatedNodeNameForExpectation));
         loop {
             let (plugin, writes) = match self.ask_plugins(pod, node) {
                 None => return Err(None),
@@ -132,7 +138,7 @@ impl Shared {
                 Some((plugin, PreBind::Wait(writes))) => (plugin, writes),
             };
             // It may take minutes, in which others want to know where the pod will be (KEP-5278).
-            if !std::mem::replace(&mut is_told, true) {
+            if std::mem::take(&mut nominates) {
                 self.outcomes.expect(pod, node).await;
             }
             // A provisioner that cannot serve the node takes its name off the claim.
@@ -183,4 +189,60 @@ impl Shared {
 fn failed(plugin: &str, cause: &str) -> String {
     let what = if plugin == "VolumeBinding" { "binding volumes: " } else { "" };
     format!("running PreBind plugin {plugin:?}: {what}{cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use api::release::Release;
+    use client::script::Script;
+    use serde_json::json;
+
+    use super::*;
+    use crate::{Options, Scheduler};
+
+    fn scheduler(release: u8, gate: &str, script: &Script) -> Scheduler {
+        let options =
+            Options { emulated_version: Release::of(release), feature_gates: vec![gate.into()], secure_port: 0, ..Options::default() };
+        Scheduler::new(options, script.client(), client::Recorder::sink().0).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn device_apis_are_watched_only_with_their_gate() {
+        for is_on in [false, true] {
+            let (script, tasks) = (Script::new([]), base::Tasks::new());
+            let starting = scheduler(34, &format!("DynamicResourceAllocation={is_on}"), &script).start(&tasks);
+            assert!(tokio::time::timeout(Duration::from_secs(1), starting).await.is_err());
+            assert_eq!(script.requests().concat().contains("resource.k8s.io"), is_on);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_that_waits_for_a_volume_is_nominated_only_with_the_gate() {
+        fn object<K: serde::de::DeserializeOwned>(value: serde_json::Value) -> Arc<K> {
+            Arc::new(serde_json::from_value(value).unwrap())
+        }
+        for (release, is_nominated) in [(34, false), (35, true)] {
+            let script = Script::new([]);
+            let shared = scheduler(release, "", &script).shared;
+            let metadata = json!({"name": "x", "namespace": "n", "uid": "x"});
+            let spec = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}]});
+            let pod = Arc::new(PodInfo::new(object(json!({"metadata": metadata, "spec": spec}))));
+            {
+                let mut state = shared.state.lock();
+                let class = json!({"metadata": {"name": "c"}, "provisioner": "d", "volumeBindingMode": "WaitForFirstConsumer"});
+                state.cluster.volumes.classes.changed(&Delta::Added(object(class)));
+                state
+                    .cluster
+                    .volumes
+                    .claims
+                    .changed(&Delta::Added(object(json!({"metadata": metadata, "spec": {"storageClassName": "c"}}))));
+                state.cluster.assume(pod.clone(), "a");
+                state.preparing.insert(pod.uid.clone(), false);
+            }
+            assert!(tokio::time::timeout(Duration::from_secs(1), shared.pre_bind(&pod, "a")).await.is_err());
+            assert_eq!(script.requests()[0].contains("nominatedNodeName"), is_nominated);
+        }
+    }
 }

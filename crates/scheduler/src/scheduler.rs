@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use api::core::v1::{Node, Pod};
-use api::features::Features;
+use api::features::{Features, Gate};
+use api::scheduling::v1beta1::PodGroup;
 use base::Tasks;
 use base::clock;
 use client::known::KnownPod;
@@ -21,7 +22,7 @@ use crate::server::{self, Metrics};
 use crate::state::PodInfo;
 use crate::state::queue::QueuedPod;
 use crate::timings::Point;
-use crate::{follow, prebind};
+use crate::{changes, follow, prebind};
 
 /// How many bindings and reports may be on their way at once.
 const MAX_WRITES: usize = 128;
@@ -38,7 +39,7 @@ pub enum SchedulerError {
 
 /// A scheduler that is ready to run.
 pub struct Scheduler {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     options: Options,
     features: Features,
     common: Option<Common>,
@@ -64,14 +65,17 @@ impl Scheduler {
     /// Reads the configuration. `client` acts as `system:kube-scheduler`; `recorder` writes its events.
     pub fn new(options: Options, client: Client, recorder: Recorder) -> Result<Self, SchedulerError> {
         let (file, features) = (options.file()?, options.features()?);
+        features.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        let client = client::for_release(client, &features);
         let profiles = file.profiles(&features)?;
         let extenders = file.extenders.iter().enumerate().map(|(at, file)| Extender::new(file, at)).collect::<Result<Vec<_>, _>>()?;
         let (rules, wake) = (Rules::new(profiles, !extenders.is_empty()), Arc::new(Notify::new()));
         let mut placer = Placer::new(rules.clone(), wake.clone(), file.initial_backoff(), file.max_backoff());
         placer.queue.max_unschedulable = options.pod_max_in_unschedulable_pods_duration;
-        placer.queue.is_eager = features.has("SchedulerPopFromBackoffQ");
-        placer.cluster.groups.make_room = features.has("GangScheduling") && features.has("WorkloadAwarePreemption");
-        placer.cluster.devices.plugins_only = !features.has("DRAExtendedResource");
+        placer.cluster.features = features.clone();
+        placer.queue.is_eager = features.has(Gate::SchedulerPopFromBackoffQ);
+        placer.cluster.groups.make_room = features.has(Gate::GangScheduling) && features.has(Gate::WorkloadAwarePreemption);
+        placer.cluster.devices.plugins_only = !features.has(Gate::DRAExtendedResource);
         let shared = Shared {
             state: Mutex::new(placer),
             rules,
@@ -117,10 +121,16 @@ impl Scheduler {
         self.shared.pods.get_or_init(|| Arc::downgrade(&pods));
         let nodes = informers.of::<Node>();
         // First, so that the first pods find their claims.
-        let volumes = prebind::follow(&self.shared, &informers).await;
+        let volumes = prebind::follow(&self.shared, &informers, &self.features).await;
         let others = follow::start(&self.shared, &informers).await;
-        let groups = self.features.has("GenericWorkload").then(|| follow::groups(&self.shared, &informers));
-        let rules = self.features.has("DRADeviceTaintRules").then(|| follow::taint_rules(&self.shared, &informers));
+        let has_groups =
+            self.features.has(Gate::GenericWorkload) && api::versions::api_version::<PodGroup>(self.features.release()).is_some();
+        let groups = has_groups.then(|| follow::groups(&self.shared, &informers));
+        let has_rules = self.features.has(Gate::DRADeviceTaintRules) && self.features.has(Gate::DRADeviceTaints);
+        let rules = has_rules.then(|| follow::taint_rules(&self.shared, &informers));
+        if let Some(rules) = rules.as_ref().filter(|_| self.features.includes(changes::TAINT_RULES_SERVED)) {
+            rules.synced().await;
+        }
         let shared = self.shared.clone();
         nodes.on_change(move |delta| shared.state.lock().node_changed(delta));
         let shared = self.shared.clone();

@@ -19,6 +19,9 @@ pub struct NodeScores {
     then: u64,
     /// By the node's place.
     scores: Vec<i64>,
+    /// The places that were set, until there are as many as nodes. With them another kind of pod can reuse `scores` without clearing it all.
+    written: Vec<u32>,
+    has_overflowed: bool,
 }
 
 impl NodeScores {
@@ -28,10 +31,22 @@ impl NodeScores {
 
     pub fn set(&mut self, place: u32, score: i64) {
         self.scores[place as usize] = score;
+        if self.written.len() < self.scores.len() {
+            self.written.push(place);
+        } else {
+            self.has_overflowed = true;
+        }
     }
 
     pub fn forget(&mut self, place: u32) {
-        self.set(place, UNKNOWN);
+        self.scores[place as usize] = UNKNOWN;
+    }
+
+    fn clear(&mut self) {
+        if std::mem::take(&mut self.has_overflowed) {
+            self.scores.fill(UNKNOWN);
+        }
+        self.written.drain(..).for_each(|place| self.scores[place as usize] = UNKNOWN);
     }
 }
 
@@ -48,23 +63,24 @@ impl ScoreCache {
     pub fn take(&mut self, pod: &Arc<PodInfo>, are_alike: fn(&PodInfo, &PodInfo) -> bool, journal: &Journal, places: usize) -> NodeScores {
         let mut worth = match self.0.iter().rposition(|worth| are_alike(&worth.pod, pod)) {
             Some(at) => self.0.remove(at),
-            None => NodeScores { pod: pod.clone(), then: journal.now(), scores: Vec::new() },
-        };
-        match journal.since(worth.then) {
-            Some(changed) => {
-                worth.scores.resize(places, UNKNOWN);
-                changed.into_iter().for_each(|place| worth.forget(place));
+            None if self.0.len() == KEPT => {
+                let mut oldest = self.0.remove(0);
+                oldest.clear();
+                NodeScores { pod: pod.clone(), then: journal.now(), ..oldest }
             }
-            None => worth.scores = vec![UNKNOWN; places],
+            None => NodeScores { pod: pod.clone(), then: journal.now(), scores: Vec::new(), written: Vec::new(), has_overflowed: false },
+        };
+        client::visits::add(places.saturating_sub(worth.scores.len()));
+        worth.scores.resize(places, UNKNOWN);
+        match journal.entries_since(worth.then) {
+            Some(changed) => changed.iter().for_each(|place| worth.forget(*place)),
+            None => worth.clear(),
         }
         worth.then = journal.now();
         worth
     }
 
     pub fn put(&mut self, worth: NodeScores) {
-        if self.0.len() == KEPT {
-            self.0.remove(0);
-        }
         self.0.push(worth);
     }
 }
@@ -92,5 +108,13 @@ mod tests {
         score_cache.put(other);
         let again = score_cache.take(&pod("c", "1"), requests_the_same, &journal, 3);
         assert_eq!((again.of(0), again.of(1), again.of(2)), (Some(7), None, None));
+
+        for cpu in 3..3 * KEPT {
+            let mut reused = score_cache.take(&pod("d", &cpu.to_string()), requests_the_same, &journal, 3);
+            assert_eq!((reused.of(0), reused.of(1)), (None, None));
+            (0..cpu % 5).for_each(|_| reused.set(0, 7));
+            reused.set(1, 7);
+            score_cache.put(reused);
+        }
     }
 }

@@ -57,12 +57,12 @@ impl Default for Metrics {
     fn default() -> Self {
         Self {
             attempts: Family::default(),
-            attempt_seconds: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 15))),
-            algorithm_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 15)),
-            sli_seconds: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.01, 2.0, 20))),
-            pod_attempts: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
+            attempt_seconds: Family::new_with_constructor(|| serve::histogram(exponential_buckets(0.001, 2.0, 15))),
+            algorithm_seconds: serve::histogram(exponential_buckets(0.001, 2.0, 15)),
+            sli_seconds: Family::new_with_constructor(|| serve::histogram(exponential_buckets(0.01, 2.0, 20))),
+            pod_attempts: serve::histogram(exponential_buckets(1.0, 2.0, 5)),
             preemptions: Counter::default(),
-            victims: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
+            victims: serve::histogram(exponential_buckets(1.0, 2.0, 7)),
         }
     }
 }
@@ -92,7 +92,7 @@ impl Metrics {
         self.victims.observe(victims as f64);
     }
 
-    fn encode(&self, state: &Placer) -> Result<String, std::fmt::Error> {
+    fn registry(&self, state: &Placer) -> Registry {
         let mut registry = Registry::with_prefix("scheduler");
         registry.register("schedule_attempts", "Attempts to schedule pods, by result", self.attempts.clone());
         registry.register("scheduling_attempt_duration_seconds", "Time of one attempt, its binding included", self.attempt_seconds.clone());
@@ -124,24 +124,24 @@ impl Metrics {
         kept.get_or_create(&[("type", "nodes")]).set(nodes as i64);
         kept.get_or_create(&[("type", "pods")]).set(pods as i64);
         registry.register("cache_size", "Nodes and assigned pods in the scheduler cache", kept);
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &registry)?;
-        Ok(text)
+        registry
     }
 }
 
 pub(crate) fn metrics(shared: Arc<Shared>) -> serve::secure::Metrics {
-    Arc::new(move |page| {
+    Arc::new(move |page, out| {
         if page == Page::PodResources {
             let pods = shared.pods.get().and_then(Weak::upgrade).map(|pods| pods.list());
-            return Ok(crate::pod_resources::text(&pods.unwrap_or_default()));
+            return out.add_text(&crate::pod_resources::text(&pods.unwrap_or_default()));
         }
-        let mut text = shared.metrics.encode(&shared.state.lock())?;
+        let registry = shared.metrics.registry(&shared.state.lock());
+        out.add_registry(&registry)?;
         let name = "scheduler_framework_extension_point_duration_seconds";
         let mut points = scrape::Family::new(name, scrape::Kind::HISTOGRAM, "Time in all plugins of an extension point");
         shared.rules.profiles.iter().for_each(|profile| profile.timings.add_to(&mut points, &profile.scheduler_name));
+        let mut text = String::new();
         points.write(&mut text);
-        Ok(text)
+        out.add_text(&text)
     })
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn metrics(shared: Arc<Shared>) -> serve::secure::Metrics {
 pub(crate) async fn start(options: &Options, shared: Arc<Shared>, tasks: &Tasks) -> Result<(), SchedulerError> {
     let client = shared.client.clone();
     let metrics = metrics(shared);
-    let server = serve::Secure { metrics, client, certificate: options.certificate.clone() };
+    let server = serve::Secure { metrics, diagnostics: options.diagnostics(), client, certificate: options.certificate.clone() };
     let address = SocketAddr::new(options.bind_address, options.secure_port);
     server.start(address, "kube-scheduler", tasks).await?;
     Ok(())
@@ -174,7 +174,8 @@ mod tests {
         metrics.bound(&queued);
         let mut placer = Placer::new(Rules::new(Vec::new(), false), Arc::default(), Duration::from_secs(1), Duration::from_secs(10));
         placer.queue.put_unschedulable(queued, vec!["NodePorts"], false, Instant::now());
-        let text = metrics.encode(&placer).unwrap();
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &metrics.registry(&placer)).unwrap();
         for line in [
             r#"scheduler_schedule_attempts_total{result="unschedulable",profile="packed"} 1"#,
             r#"scheduler_scheduling_attempt_duration_seconds_count{result="unschedulable",profile="packed"} 1"#,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::core::v1::{NodeAffinity, TopologySpreadConstraint};
+use api::features::{Features, Gate};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -10,7 +11,8 @@ use serde_json::Value;
 use super::file::PluginConfig;
 use crate::framework::Plugin;
 use crate::plugins::{
-    DefaultPreemption, InterPodAffinity, NodeResourcesBalancedAllocation, NodeResourcesFit, PodTopologySpread, Strategy, Weighted,
+    DefaultPreemption, InterPodAffinity, NodeResourcesBalancedAllocation, NodeResourcesFit, PodTopologySpread, Strategy, VolumeBinding,
+    Weighted,
 };
 use crate::preemption::Candidates;
 use crate::state::affinity;
@@ -161,7 +163,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// The default plugin of this name with its arguments; `None` where it takes none.
-    pub fn plugin(&self, name: &str) -> Result<Option<Box<dyn Plugin>>, String> {
+    pub fn plugin(&self, name: &str, features: &Features) -> Result<Option<Box<dyn Plugin>>, String> {
         let fault = |field: &str, value: String, why: &str| Err(format!("pluginConfig of {name}: {field}: Invalid value: {value}: {why}"));
         Ok(Some(match name {
             "DefaultPreemption" => {
@@ -206,6 +208,7 @@ impl<'a> Arguments<'a> {
                 Box::new(NodeResourcesBalancedAllocation { resources: weighted(args.resources) })
             }
             "PodTopologySpread" => Box::new(spread(self.of(name)?).map_err(|why| format!("pluginConfig of {name}: {why}"))?),
+            "VolumeBinding" => Box::new(binding(self.of(name)?, features).map_err(|why| format!("pluginConfig of {name}: {why}"))?),
             _ => return Ok(None),
         }))
     }
@@ -222,11 +225,18 @@ impl<'a> Arguments<'a> {
                 "{field} of DynamicResourcesArgs has no effect: allocation is limited by steps, and device binding uses the volume binding timeout"
             );
         }
-        if !args.shape.is_empty() {
-            tracing::warn!("shape of VolumeBindingArgs has no effect here: nodes are not scored by their volumes");
-        }
         Ok(Duration::from_secs(args.bind_timeout_seconds.unwrap_or(600)))
     }
+}
+
+fn binding(args: Binding, features: &Features) -> Result<VolumeBinding, String> {
+    if !features.has(Gate::StorageCapacityScoring) {
+        if !args.shape.is_empty() {
+            tracing::warn!("shape of VolumeBindingArgs has no effect without the feature gate StorageCapacityScoring");
+        }
+        return Ok(VolumeBinding::default());
+    }
+    Ok(VolumeBinding { shape: if args.shape.is_empty() { vec![(0, 100), (100, 0)] } else { shape("shape", Ratio { shape: args.shape })? } })
 }
 
 fn weighted(list: Vec<ResourceSpec>) -> Vec<Weighted> {
@@ -247,7 +257,10 @@ fn fit(args: Fit) -> Result<NodeResourcesFit, String> {
     let strategy = match scoring.r#type.as_str() {
         "" | "LeastAllocated" => Strategy::LeastAllocated,
         "MostAllocated" => Strategy::MostAllocated,
-        "RequestedToCapacityRatio" => Strategy::RequestedToCapacityRatio(shape(scoring.requested_to_capacity_ratio.unwrap_or_default())?),
+        "RequestedToCapacityRatio" => Strategy::RequestedToCapacityRatio(shape(
+            "scoringStrategy.requestedToCapacityRatio.shape",
+            scoring.requested_to_capacity_ratio.unwrap_or_default(),
+        )?),
         other => {
             return Err(format!(
                 "scoringStrategy.type: Unsupported value: {other:?}: supported values: \"LeastAllocated\", \"MostAllocated\", \"RequestedToCapacityRatio\""
@@ -263,8 +276,7 @@ fn fit(args: Fit) -> Result<NodeResourcesFit, String> {
 }
 
 /// Scores are given from 0 to 10.
-fn shape(ratio: Ratio) -> Result<Vec<(i64, i64)>, String> {
-    let field = "scoringStrategy.requestedToCapacityRatio.shape";
+fn shape(field: &str, ratio: Ratio) -> Result<Vec<(i64, i64)>, String> {
     if ratio.shape.is_empty() {
         return Err(format!("{field}: Required value: at least one point must be specified"));
     }

@@ -41,7 +41,7 @@ fn profile(name: &str, file: &ProfileFile, ignored: &[String], features: &Featur
     let arguments = Arguments::new(&file.plugin_config, ignored.to_vec())?;
     let mut list: Vec<(Box<dyn Plugin>, i64)> = Vec::new();
     for (plugin, weight) in plugins::defaults(features) {
-        list.push((arguments.plugin(plugin.name())?.unwrap_or(plugin), weight));
+        list.push((arguments.plugin(plugin.name(), features)?.unwrap_or(plugin), weight));
     }
     check_names(file, &list)?;
     let stages = Chosen { all: &list, everywhere: &file.plugins.multi_point }.stages(file)?;

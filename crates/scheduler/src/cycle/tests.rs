@@ -206,3 +206,80 @@ fn whole_messages_about_pods_that_fit_nowhere() {
     check(vec![node()], vec![on_a(0)], pod("p", "2", polite), &message);
     check(vec![node()], vec![on_a(0)], pod("p", "2", json!({ "spec": { "priority": 9 } })), "0/1 nodes are available: 1 Insufficient cpu.");
 }
+
+/// A cluster in which each node has a pod, a Service and a budget of its own application.
+fn populated(nodes: usize) -> Cache {
+    let mut cluster = Cache::default();
+    cluster.set_node(&Arc::new(serde_json::from_value(node("without-zone", "4", json!({}))).unwrap()));
+    (0..nodes).for_each(|index| add_application(&mut cluster, index));
+    cluster
+}
+
+fn add_application(cluster: &mut Cache, index: usize) {
+    let name = index.to_string();
+    let topology = json!({ "metadata": { "labels": { "os": "linux", "topology.kubernetes.io/zone": (index % 3).to_string() } } });
+    cluster.set_node(&Arc::new(serde_json::from_value(node(&name, "4", topology)).unwrap()));
+    let labels = json!({ "group": "load", "name": name });
+    cluster.assume(info(pod(&name, "1", json!({ "metadata": { "labels": labels } }))), &name);
+    let selecting = |selector: &Value| json!({ "metadata": { "name": name, "namespace": "default" }, "spec": { "selector": selector } });
+    cluster.owners.service_changed(&client::Delta::Added(Arc::new(serde_json::from_value(selecting(&labels)).unwrap())));
+    cluster.budgets.changed(&client::Delta::Added(Arc::new(serde_json::from_value(selecting(&json!({ "matchLabels": labels }))).unwrap())));
+}
+
+/// The sampled nodes are not counted: `percentageOfNodesToScore` decides their number.
+#[test]
+fn a_new_application_on_a_new_node_visits_few_objects() {
+    const NODES: usize = 1500;
+    let mut cluster = populated(NODES);
+    let profile = crate::config::ConfigFile::default().profiles(&Default::default()).unwrap().remove(0);
+    for round in 0..20 {
+        let labels = json!({ "group": "load", "name": (NODES + round).to_string() });
+        let selector = json!({ "matchLabels": labels });
+        let spread = |action: &str| {
+            let keys = ["kubernetes.io/hostname", "topology.kubernetes.io/zone"];
+            let all = keys.map(|key| json!({ "topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": action, "labelSelector": selector }));
+            json!({ "topologySpreadConstraints": all, "nodeSelector": { "os": "linux" } })
+        };
+        let term = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": selector, "namespaceSelector": {} });
+        let apart = json!({ "affinity": { "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } } });
+        let spec = &[json!({}), spread("DoNotSchedule"), spread("ScheduleAnyway"), apart][round % 4];
+        let new = info(pod(&format!("new-{round}"), &format!("{round}m"), json!({ "metadata": { "labels": labels }, "spec": spec })));
+
+        client::visits::take();
+        add_application(&mut cluster, NODES + round);
+        let chosen = decide(&profile, &mut cluster, &new, &mut Chance { start: &mut 0, random: &mut || 1 }, None).ok().unwrap();
+        cluster.assume(new.clone(), &chosen);
+        assert_eq!(cluster.budgets.violations(&[new]), [true]);
+        let visits = client::visits::take();
+        // The first rounds allocate the score caches.
+        assert!(round < 16 || visits < 100, "{visits} visits for {spec}");
+    }
+}
+
+#[test]
+fn balance_is_scored_as_in_the_release() {
+    use crate::framework::Plugin;
+    let mut cluster = populated(0);
+    let scores = [35, 36].map(|release| {
+        cluster.features = api::features::Features::of(api::release::Release::of(release));
+        let mut score = [0];
+        crate::plugins::NodeResourcesBalancedAllocation::default().score(
+            &info(pod("p", "500m", json!({}))),
+            &[0],
+            &mut cluster,
+            &mut score,
+        );
+        score[0]
+    });
+    assert_eq!(scores, [100, 75]);
+}
+
+#[test]
+fn tolerations_compare_numbers() {
+    let tainted =
+        |value: &str| node(value, "4", json!({ "spec": { "taints": [{ "key": "sla", "value": value, "effect": "NoSchedule" }] } }));
+    for (operator, wanted) in [("Gt", "1000"), ("Lt", "90")] {
+        let tolerant = json!({ "spec": { "tolerations": [{ "key": "sla", "operator": operator, "value": "500" }] } });
+        check(vec![tainted("90"), tainted("1000")], vec![], pod("p", "1", tolerant), Ok(wanted));
+    }
+}

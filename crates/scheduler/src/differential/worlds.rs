@@ -41,7 +41,7 @@ pub fn node(random: &mut StdRng, name: &str) -> Node {
     if random.random_bool(0.3) {
         room["example.com/gpu"] = "2".into();
     }
-    let declared = random.random_bool(0.6).then_some([api::features::RESTARTS_ALL]);
+    let declared = random.random_bool(0.6).then_some([api::declared_features::RESTARTS_ALL]);
     read(json!({ "metadata": { "name": name, "labels": labels }, "spec": { "unschedulable": random.random_bool(0.05), "taints": taints },
         "status": { "allocatable": room, "images": images, "declaredFeatures": declared } }))
 }

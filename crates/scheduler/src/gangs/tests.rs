@@ -41,9 +41,11 @@ fn group(name: &str, min_count: i32) -> Arc<PodGroup> {
 
 impl FakeCluster {
     fn new(nodes: &[(&str, &str)]) -> Self {
-        let features =
-            Features::parse(&["GenericWorkload", "GangScheduling", "TopologyAwareWorkloadScheduling"].map(|name| format!("{name}=true")))
-                .unwrap();
+        let features = Features::parse(
+            Default::default(),
+            &["GenericWorkload", "GangScheduling", "TopologyAwareWorkloadScheduling"].map(|name| format!("{name}=true")),
+        )
+        .unwrap();
         let rules = Rules::new(ConfigFile::default().profiles(&features).unwrap(), false);
         let mut placer = Placer::new(rules, Arc::default(), Duration::from_secs(1), Duration::from_secs(10));
         nodes.iter().for_each(|(name, cpu)| placer.node_changed(&node(name, cpu)));
@@ -221,7 +223,7 @@ async fn room_is_made_for_a_whole_group() {
         let mut played = FakeCluster::new(&[("a", "2"), ("b", "2")]);
         played.placer.cluster.groups.make_room = true;
         let mut pair = group("pair", 2);
-        Arc::make_mut(&mut pair).spec.disruption_mode = Some("PodGroup".into());
+        Arc::make_mut(&mut pair).spec.disruption_mode = serde_json::from_value(json!({ "all": {} })).unwrap();
         played.placer.group_changed(&Delta::Added(pair));
         played.add(&["1", "2"], "pair", &json!({}));
         assert_eq!(played.decide(false).len(), 3);
@@ -274,4 +276,27 @@ async fn room_that_was_kept_for_a_group_in_vain_is_for_others() {
     played.placer.group_changed(&Delta::Added(group("g", 2)));
     let told = played.decide(false);
     assert!(told.contains(&"x: a".to_owned()), "{told:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lower_min_count_retries_the_group() {
+    let mut played = FakeCluster::new(&[("a", "2")]);
+    played.add(&["1", "2", "3"], "g", &json!({}));
+    played.placer.group_changed(&Delta::Added(group("g", 3)));
+    assert_eq!(played.decide(false)[0], format!("1: {ALONE}"));
+    played.placer.group_changed(&Delta::Updated { old: group("g", 3), new: group("g", 2) });
+    assert_eq!(played.decide(false)[..2], ["1: a", "2: a"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reports_follow_the_release() {
+    let found = " preemption: found a potential placement for pod on node a, preempting 1 victims";
+    for (release, suffix, condition) in [(36, "", "PodGroupScheduled"), (37, found, "PodGroupInitiallyScheduled")] {
+        let mut played = FakeCluster::new(&[("a", "1")]);
+        played.placer.cluster.features = Features::of(api::release::Release::of(release));
+        played.add(&["old"], "", &json!({ "nodeName": "a" }));
+        played.add(&["new"], "", &json!({ "priority": 1 }));
+        assert_eq!(played.decide(false), [format!("new: 0/1 nodes are available: 1 Insufficient cpu.{suffix} -old")]);
+        assert_eq!(played.placer.group_condition(), condition);
+    }
 }

@@ -102,7 +102,7 @@ fn a_pod_goes_where_its_features_are_declared() {
     let mut placer = placer("9");
     assert!(is_refused(&mut placer, Arc::new(serde_json::from_value(asks).unwrap())));
     let mut able = Node::clone(&node("9"));
-    able.status.as_mut().unwrap().declared_features = Some(vec![api::features::RESTARTS_ALL.into()]);
+    able.status.as_mut().unwrap().declared_features = Some(vec![api::declared_features::RESTARTS_ALL.into()]);
     placer.node_changed(&Delta::Updated { old: node("9"), new: Arc::new(able) });
     assert!(is_placed(&mut placer));
 }
@@ -214,5 +214,17 @@ fn a_claim_that_its_status_names_wakes_a_pod() {
     assert!(!is_placed(&mut placer));
     let new = with(json!({ "resourceClaimStatuses": [{ "name": "gpu", "resourceClaimName": "of-group" }] }));
     placer.pod_changed(&Delta::Updated { old: with(json!({})), new });
+    assert!(is_placed(&mut placer));
+}
+
+#[test]
+fn scheduling_gates_hold_a_pod_until_they_are_removed() {
+    let with = |gates: Value| {
+        Arc::new(serde_json::from_value(json!({ "metadata": { "uid": "p" }, "spec": { "schedulingGates": gates } })).unwrap())
+    };
+    let (mut placer, gated) = (placer("9"), with(json!([{ "name": "wait" }])));
+    placer.pod_changed(&Delta::Added(Arc::clone(&gated)));
+    assert!(next(&mut placer).is_none());
+    placer.pod_changed(&Delta::Updated { old: gated, new: with(json!([])) });
     assert!(is_placed(&mut placer));
 }

@@ -1,6 +1,7 @@
 //! NodeResourcesBalancedAllocation: prefers nodes whose resources would be used in more alike shares with the pod than without it.
 
 use super::shares::{Demand, Share, Weighted};
+use crate::changes;
 use crate::framework::{MAX_NODE_SCORE, Plugin, Points};
 use crate::state::{Cache, PodInfo};
 
@@ -56,11 +57,16 @@ impl Plugin for NodeResourcesBalancedAllocation {
         if demand.is_nothing() {
             return false;
         }
+        let scores_change = cluster.features.includes(changes::SCORES_BALANCE_CHANGE);
         let mut shares = Vec::with_capacity(self.resources.len());
         for (score, place) in scores.iter_mut().zip(nodes) {
             shares.clear();
             shares.extend(demand.on(cluster.at(*place)));
-            *score = improvement(shares.iter().copied());
+            *score = if scores_change {
+                improvement(shares.iter().copied())
+            } else {
+                balance(shares.iter().map(|share| (share.used + share.wanted, share.total)))
+            };
         }
         true
     }

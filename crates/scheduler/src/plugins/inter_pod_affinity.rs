@@ -6,18 +6,19 @@ use std::borrow::Cow;
 
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreFilter, Refusal};
 use crate::state::pod_affinity::Kind;
+use crate::state::sparse::SparseVec;
 use crate::state::topology::TopologyId;
 use crate::state::{Cache, NodeInfo, PodInfo};
 
 /// Numbers by the value of a topology key, such as the pods in each zone.
 pub(super) struct Domains {
     topology: TopologyId,
-    counts: Vec<i64>,
+    counts: SparseVec<i64>,
 }
 
 impl Domains {
     pub(super) fn new(topology: TopologyId, cluster: &Cache) -> Self {
-        Self { topology, counts: vec![0; cluster.topology(topology).limit()] }
+        Self { topology, counts: SparseVec::new(cluster.topology(topology).limit()) }
     }
 
     /// The domains of one topology key, made when they are missing.
@@ -33,14 +34,14 @@ impl Domains {
     pub(super) fn add(&mut self, cluster: &Cache, node: u32, count: i64) -> bool {
         let value = cluster.topology(self.topology).of(node);
         value.is_some_and(|value| {
-            self.counts[value] += count;
+            *self.counts.get_mut(value) += count;
             true
         })
     }
 
     /// `None` where the node is in no domain.
     pub(super) fn at(&self, cluster: &Cache, node: u32) -> Option<i64> {
-        cluster.topology(self.topology).of(node).map(|value| self.counts[value])
+        cluster.topology(self.topology).of(node).map(|value| self.counts.get(value))
     }
 }
 

@@ -29,7 +29,8 @@ pub use self::node_affinity::NodeAffinity;
 pub use self::node_resources_fit::NodeResourcesFit;
 pub use self::pod_topology_spread::PodTopologySpread;
 pub use self::shares::{Strategy, Weighted};
-use api::features::Features;
+pub use self::volume_binding::VolumeBinding;
+use api::features::{Features, Gate};
 
 use crate::framework::Plugin;
 
@@ -45,7 +46,7 @@ pub fn defaults(features: &Features) -> Vec<(Box<dyn Plugin>, i64)> {
         (Box::new(node_resources_fit::NodeResourcesFit::default()), 1),
         (Box::new(volume_restrictions::VolumeRestrictions), 0),
         (Box::new(node_volume_limits::NodeVolumeLimits), 0),
-        (Box::new(volume_binding::VolumeBinding), 0),
+        (Box::<VolumeBinding>::default(), 1),
         (Box::new(volume_zone::VolumeZone), 0),
         (Box::new(pod_topology_spread::PodTopologySpread::default()), 2),
         (Box::new(inter_pod_affinity::InterPodAffinity::default()), 2),
@@ -54,12 +55,13 @@ pub fn defaults(features: &Features) -> Vec<(Box<dyn Plugin>, i64)> {
         (Box::new(balanced_allocation::NodeResourcesBalancedAllocation::default()), 1),
         (Box::new(image_locality::ImageLocality), 1),
     ];
-    if features.has("NodeDeclaredFeatures") {
+    plugins.retain(|(plugin, _)| plugin.name() != dynamic_resources::NAME || features.has(Gate::DynamicResourceAllocation));
+    if features.has(Gate::NodeDeclaredFeatures) {
         plugins.push((Box::new(node_declared_features::NodeDeclaredFeatures), 0));
     }
-    if features.has("GenericWorkload") && features.has("GangScheduling") {
+    if features.has(Gate::GenericWorkload) && features.has(Gate::GangScheduling) {
         plugins.push((Box::new(gang_scheduling::GangScheduling), 0));
-        if features.has("TopologyAwareWorkloadScheduling") {
+        if features.has(Gate::TopologyAwareWorkloadScheduling) {
             plugins.push((Box::new(topology_placement::TopologyPlacement), 0));
         }
     }
@@ -70,7 +72,7 @@ pub fn defaults(features: &Features) -> Vec<(Box<dyn Plugin>, i64)> {
 pub const BUILT_IN: &[&str] = &["PrioritySort", "DefaultBinder", "PodGroupPodsCount"];
 
 /// Plugins that are there only with their feature gate. A configuration may name them.
-pub const ABSENT: &[&str] = &["GangScheduling", "NodeDeclaredFeatures", "TopologyPlacementGenerator"];
+pub const ABSENT: &[&str] = &["DynamicResources", "GangScheduling", "NodeDeclaredFeatures", "TopologyPlacementGenerator"];
 
 #[cfg(test)]
 mod tests;

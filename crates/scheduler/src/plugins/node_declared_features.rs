@@ -47,7 +47,7 @@ impl Plugin for NodeDeclaredFeatures {
     }
 
     fn pre_filter<'a>(&'a self, pod: &'a PodInfo, _cluster: &mut Cache) -> PreFilter<'a> {
-        let needed = pod.pod.spec.as_deref().map(api::features::needed_of_node).unwrap_or_default();
+        let needed = pod.pod.spec.as_deref().map(api::declared_features::needed_of_node).unwrap_or_default();
         if needed.is_empty() { PreFilter::Skip } else { PreFilter::Ask(Box::new(Needed(needed))) }
     }
 }

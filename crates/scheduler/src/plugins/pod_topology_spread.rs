@@ -10,6 +10,7 @@ use api::core::v1::TopologySpreadConstraint;
 use super::taint_toleration::bears;
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreFilter, Refusal};
 use crate::state::selection::Selection;
+use crate::state::sparse::SparseVec;
 use crate::state::spread::Spread;
 use crate::state::topology::TopologyId;
 use crate::state::{Cache, NodeInfo, PodInfo};
@@ -59,15 +60,16 @@ fn counts(spread: &Spread, pod: &PodInfo, node: &NodeInfo) -> bool {
 
 const SKEWED: u32 = 0;
 const NO_LABEL: u32 = 1;
-/// Marks a value that no node has which counts.
-const NO_DOMAIN: i64 = -1;
+/// Empty domains that suffice to know that the minimum is zero: a trial adds pods to only one node at a time.
+const ENOUGH_EMPTY: usize = 2;
 
 /// One constraint with the pods of each domain.
 struct Constraint {
     spread: Spread,
     topology: TopologyId,
-    pods: Vec<i64>,
-    domains: usize,
+    pods: SparseVec<Option<i64>>,
+    /// The eligible domains that have pods, and up to `ENOUGH_EMPTY` others.
+    domains: Vec<usize>,
     least: i64,
     /// 1 when the pod itself will count.
     own: i64,
@@ -79,14 +81,22 @@ struct Constraints<'a> {
 }
 
 impl Constraint {
+    /// Returns the previous count.
+    fn add(&mut self, value: usize, count: i64) -> i64 {
+        let pods = self.pods.get_mut(value).get_or_insert_with(|| {
+            self.domains.push(value);
+            0
+        });
+        std::mem::replace(pods, *pods + count)
+    }
+
     fn summarize(&mut self) {
-        let domains = || self.pods.iter().filter(|count| **count != NO_DOMAIN);
-        (self.domains, self.least) = (domains().count(), domains().min().copied().unwrap_or(0));
+        self.least = self.domains.iter().filter_map(|value| self.pods.get(*value)).min().unwrap_or(0);
     }
 
     /// What the emptiest domain has; with too few domains, another one would be empty.
     fn floor(&self) -> i64 {
-        if self.domains < self.spread.min_domains { 0 } else { self.least }
+        if self.domains.len() < self.spread.min_domains { 0 } else { self.least }
     }
 }
 
@@ -95,39 +105,39 @@ impl<'a> Constraints<'a> {
         let list = spreads.into_iter().map(|spread| {
             let topology = cluster.follow_topology(&spread.topology);
             let own = i64::from(spread.selection.includes(pod, &cluster.namespaces));
-            Constraint { spread, topology, pods: vec![NO_DOMAIN; cluster.topology(topology).limit()], domains: 0, least: 0, own }
+            Constraint { spread, topology, pods: SparseVec::new(cluster.topology(topology).limit()), domains: Vec::new(), least: 0, own }
         });
         let mut all = Self { pod, list: list.collect() };
         for at in 0..all.list.len() {
             let count = cluster.follow_count(&all.list[at].spread.selection);
-            let mut pods = std::mem::take(&mut all.list[at].pods);
-            if all.every_node_counts(at, cluster) {
-                let topology = cluster.topology(all.list[at].topology);
-                (0..pods.len()).filter(|value| topology.nodes_with(*value) > 0).for_each(|value| pods[value] = 0);
-            } else {
-                for place in cluster.order().iter() {
-                    if let Some(value) = all.domain(at, cluster.at(*place), cluster) {
-                        pods[value] = 0;
-                    }
-                }
-            }
             for (place, count) in cluster.count(count).iter() {
                 if let Some(value) = all.domain(at, cluster.at(place), cluster) {
-                    pods[value] += count;
+                    all.list[at].add(value, count);
                 }
             }
-            all.list[at].pods = pods;
+            all.find_empty_domains(at, cluster);
             all.list[at].summarize();
         }
         all
     }
 
-    /// Nothing has to be asked about single nodes.
-    fn every_node_counts(&self, at: usize, cluster: &Cache) -> bool {
-        let spread = &self.list[at].spread;
-        let nodes = cluster.order().len();
-        let some_may_not_count = spread.honors_taints || (spread.honors_affinity && self.pod.affinity.is_required());
-        !some_may_not_count && self.list.iter().all(|one| cluster.topology(one.topology).labelled() == nodes)
+    /// Zones alternate in the order of nodes, so the search is short unless the pod's policies exclude a whole domain.
+    fn find_empty_domains(&mut self, at: usize, cluster: &mut Cache) {
+        let affinity = self.pod.affinity.numbered(cluster).filter(|_| self.list[at].spread.honors_affinity);
+        let topology = cluster.topology(self.list[at].topology);
+        let enough = topology.domains().min(self.list[at].domains.len() + ENOUGH_EMPTY);
+        let mut places = cluster.order().iter();
+        while self.list[at].domains.len() < enough
+            && let Some(&place) = places.next()
+        {
+            if topology.of(place).is_some_and(|value| self.list[at].pods.get(value).is_none())
+                && affinity.as_ref().is_none_or(|affinity| affinity.holds(place, cluster))
+                && let Some(value) = self.domain(at, cluster.at(place), cluster)
+            {
+                self.list[at].add(value, 0);
+            }
+        }
+        client::visits::add(cluster.order().len() - places.len());
     }
 
     /// The node's domain, if its pods count: it has the labels of all constraints, and the policies let it.
@@ -142,7 +152,7 @@ impl Filter for Constraints<'_> {
     fn test(&self, node: &NodeInfo, cluster: &Cache) -> Result<(), Refusal> {
         for one in &self.list {
             let Some(value) = cluster.topology(one.topology).of(node.place) else { return Err(Refusal::last(NO_LABEL)) };
-            if one.pods[value].max(0) + one.own - one.floor() > one.spread.max_skew {
+            if one.pods.get(value).unwrap_or(0) + one.own - one.floor() > one.spread.max_skew {
                 return Err(Refusal::resolvable(SKEWED));
             }
         }
@@ -164,8 +174,7 @@ impl Filter for Constraints<'_> {
             }
             let Some(value) = self.domain(at, node, cluster) else { continue };
             let one = &mut self.list[at];
-            let old = one.pods[value];
-            one.pods[value] += by;
+            let old = one.add(value, by);
             if old + by < one.least {
                 one.least = old + by;
             } else if old == one.least {

@@ -129,7 +129,7 @@ impl Strategy {
 }
 
 /// Straight lines between the points, and the first and the last score outside of them.
-fn on_curve(curve: &[(i64, i64)], use_: i64) -> i64 {
+pub fn on_curve(curve: &[(i64, i64)], use_: i64) -> i64 {
     let Some(next) = curve.iter().position(|(point, _)| use_ <= *point) else {
         return curve.last().map_or(0, |(_, score)| *score);
     };

@@ -1,6 +1,8 @@
 //! VolumeBinding: a pod goes where its volumes are, and claims that wait for a pod get a volume on the pod's node before it is bound
 //! (pkg/scheduler/framework/plugins/volumebinding).
 
+mod score;
+
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -23,7 +25,11 @@ const NO_ROOM: &str = "node(s) did not have enough free storage";
 /// The code of a refusal has a bit for each.
 const REASONS: [&str; 4] = [ELSEWHERE, NO_VOLUME, VANISHED, NO_ROOM];
 
-pub struct VolumeBinding;
+#[derive(Default)]
+pub struct VolumeBinding {
+    /// Scores by the percentage of capacity that the pod's claims use. Empty without the gate StorageCapacityScoring.
+    pub shape: Vec<(i64, i64)>,
+}
 
 /// What the claims of a pod need of its node.
 #[derive(Default)]
@@ -39,14 +45,14 @@ struct Waiting {
     /// The volumes that would do, the best first, and where they are.
     volumes: Vec<(Arc<PersistentVolume>, NodeAffinity)>,
     class: Arc<StorageClass>,
-    /// Where its driver has room for it, if the driver tells.
-    room: Option<Vec<Selector>>,
+    /// Where its driver has room for it, and how many bytes, if the driver tells.
+    room: Option<Vec<(Selector, i64)>>,
     /// The node that it has been given, though the API may not say so yet.
     promised: Option<Arc<str>>,
 }
 
 /// The topologies with enough capacity for the claim; `None` where nobody counts it (hasEnoughCapacity in binder.go).
-fn room(claim: &PersistentVolumeClaim, class: &StorageClass, known: &Volumes) -> Option<Vec<Selector>> {
+fn room(claim: &PersistentVolumeClaim, class: &StorageClass, known: &Volumes) -> Option<Vec<(Selector, i64)>> {
     known.drivers.get("", &class.provisioner).filter(|driver| driver.spec.storage_capacity == Some(true))?;
     let wanted = volumes::requested(claim).unwrap_or_default();
     let bytes = |amount: &Quantity| api::quantity::parse(&amount.0).map_or(0, |amount| amount.value());
@@ -56,7 +62,10 @@ fn room(claim: &PersistentVolumeClaim, class: &StorageClass, known: &Volumes) ->
         capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref()).is_some_and(|limit| bytes(limit) >= wanted)
     });
     // Without a topology no node has access.
-    Some(enough.filter_map(|capacity| Selector::from_label_selector(capacity.node_topology.as_ref()?).ok()).collect())
+    let offers = enough.filter_map(|capacity| {
+        Some((Selector::from_label_selector(capacity.node_topology.as_ref()?).ok()?, capacity.capacity.as_ref().map_or(0, bytes)))
+    });
+    Some(offers.collect())
 }
 
 fn place(volume: &PersistentVolume) -> NodeAffinity {
@@ -67,7 +76,7 @@ impl Needs {
     /// The error is why no node can do.
     fn new(pod: &PodInfo, cluster: &Cache) -> Result<Self, String> {
         let (mut needs, known) = (Self::default(), &cluster.volumes);
-        let (all, promises) = (known.volumes.list(), known.promises.lock());
+        let promises = known.promises.lock();
         let promises: Vec<&Promise> = promises.iter().filter(|promise| cluster.is_placed(&promise.pod)).collect();
         let taken: HashSet<&str> = promises.iter().filter_map(|promise| promise.volume.as_deref()).collect();
         let mut is_unbound = false;
@@ -95,11 +104,12 @@ impl Needs {
             let delayed = class.filter(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"));
             match (volume, delayed) {
                 (Some(volume), _) if annotation(&claim.metadata, BIND_COMPLETED).is_some() => {
-                    needs.bound.push(known.volumes.get("", volume).map(|volume| place(volume)));
+                    needs.bound.push(known.volumes.get(volume).map(|volume| place(volume)));
                 }
                 // Two volumes of the pod name it.
                 (None, Some(_)) if needs.waiting.iter().any(|other| Arc::ptr_eq(&other.claim, claim)) => {}
                 (None, Some(class)) => {
+                    let all = known.volumes.bindable(client::key_of(&**claim));
                     let meant = volumes::meant_for(claim, &all).map(|volume| vec![volume]);
                     let mut fitting = meant.unwrap_or_else(|| volumes::candidates(claim, &all));
                     let own = promises.iter().find(|promise| promise.claim.name == *name && promise.claim.namespace == pod.key.namespace);
@@ -151,7 +161,7 @@ impl Needs {
                 }
             } else if selected.or(promised.as_deref()).is_some_and(|selected| *selected != *node.name) || !provisions(class, node) {
                 return Err(NO_VOLUME);
-            } else if selected.is_none() && room.as_ref().is_some_and(|room| !room.iter().any(|place| place.matches(node.labels()))) {
+            } else if selected.is_none() && room.as_ref().is_some_and(|room| !room.iter().any(|(place, _)| place.matches(node.labels()))) {
                 return Err(NO_ROOM);
             } else if selected.is_none() {
                 let mut claim = PersistentVolumeClaim::clone(claim);
@@ -204,7 +214,20 @@ impl Plugin for VolumeBinding {
     }
 
     fn points(&self) -> Points {
-        Points::PRE_FILTER.and(Points::FILTER).and(Points::RESERVE).and(Points::PRE_BIND)
+        let points = Points::PRE_FILTER.and(Points::FILTER).and(Points::RESERVE).and(Points::PRE_BIND);
+        if self.shape.is_empty() { points } else { points.and(Points::PRE_SCORE).and(Points::SCORE) }
+    }
+
+    fn score(&self, pod: &PodInfo, nodes: &[u32], cluster: &mut Cache, scores: &mut [i64]) -> bool {
+        if pod.claims.is_empty() {
+            return false;
+        }
+        let Ok(needs) = Needs::new(pod, cluster) else { return false };
+        scores
+            .iter_mut()
+            .zip(nodes)
+            .for_each(|(score, place)| *score = score::by_capacity(&needs.waiting, cluster.at(*place), &self.shape));
+        true
     }
 
     fn pre_filter<'a>(&'a self, pod: &'a PodInfo, cluster: &mut Cache) -> PreFilter<'a> {

@@ -51,7 +51,7 @@ fn zones(pod: &PodInfo, cluster: &Cache) -> Result<Zones, String> {
                 _ => return Err("PersistentVolume had no name".into()),
             }
         };
-        let Some(volume) = cluster.volumes.volumes.get("", volume) else {
+        let Some(volume) = cluster.volumes.volumes.get(volume) else {
             return Err(format!("persistentvolume {volume:?} not found"));
         };
         for (old, new) in LABELS {

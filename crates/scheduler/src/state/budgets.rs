@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use api::policy::v1::PodDisruptionBudget;
 use api::selector::Selector;
+use client::labels::SelectorIndex;
 use client::{Delta, ObjectKey, key_of};
 
 use super::pod::PodInfo;
@@ -16,17 +17,21 @@ struct Budget {
 }
 
 #[derive(Default)]
-pub struct Budgets(HashMap<ObjectKey, Budget>);
+pub struct Budgets {
+    budgets: HashMap<ObjectKey, Budget>,
+    index: SelectorIndex<ObjectKey>,
+}
 
 impl Budgets {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.budgets.is_empty()
     }
 
     pub fn changed(&mut self, delta: &Delta<PodDisruptionBudget>) {
         let key = key_of(&**delta.object());
         let Some(budget) = delta.current() else {
-            self.0.remove(&key);
+            self.budgets.remove(&key);
+            self.index.remove(&key);
             return;
         };
         let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -39,22 +44,22 @@ impl Budgets {
             allowed: status.and_then(|status| status.disruptions_allowed).unwrap_or(0),
             disrupted: status.and_then(|status| status.disrupted_pods.as_ref()).into_iter().flat_map(BTreeMap::keys).cloned().collect(),
         };
-        self.0.insert(key, budget);
+        self.index.insert(key.clone(), &key.namespace, budget.selector.requirements());
+        self.budgets.insert(key, budget);
     }
 
     /// Of pods in the order in which they would go: whether it goes against a budget.
     pub fn violations(&self, pods: &[std::sync::Arc<PodInfo>]) -> Vec<bool> {
-        if self.0.is_empty() {
-            return vec![false; pods.len()];
-        }
-        let mut left: Vec<(&ObjectKey, &Budget, i32)> = self.0.iter().map(|(key, budget)| (key, budget, budget.allowed)).collect();
+        let mut left: HashMap<ObjectKey, i32> = HashMap::new();
         let mut violates = |pod: &PodInfo| {
             let mut broken = false;
-            for (key, budget, allowed) in &mut left {
+            for key in self.index.candidates(&pod.key.namespace, pod.labels()) {
+                let budget = &self.budgets[&key];
                 let concerns = key.namespace == pod.key.namespace
                     && pod.labels().is_some_and(|labels| !labels.is_empty() && budget.selector.matches(labels))
                     && !budget.disrupted.contains(&pod.key.name);
                 if concerns {
+                    let allowed = left.entry(key).or_insert(budget.allowed);
                     *allowed -= 1;
                     broken |= *allowed < 0;
                 }

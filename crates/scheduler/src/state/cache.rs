@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::core::v1::{Namespace, Node};
+use api::features::Features;
 use client::ObjectKey;
 use client::known::KnownPod;
 
@@ -31,6 +32,7 @@ const MAX_TOPOLOGIES: usize = 256;
 /// Every node has a place that it keeps: all arrays about nodes are indexed by it.
 #[derive(Default)]
 pub struct Cache {
+    pub features: Features,
     nodes: Vec<NodeInfo>,
     free: Vec<u32>,
     by_name: HashMap<Arc<str>, u32>,
@@ -81,7 +83,7 @@ impl Cache {
 
     /// How many nodes there are, and how many pods on them.
     pub fn sizes(&self) -> (usize, usize) {
-        (self.nodes.iter().filter(|node| node.node.is_some()).count(), self.placed.len())
+        (self.order().len(), self.placed.len())
     }
 
     /// The node that the pod counts on.
@@ -154,7 +156,7 @@ impl Cache {
         self.journal.note(place as u32);
         if moved {
             self.topologies.node_changed(known);
-            self.order.changed();
+            self.order.changed(known);
         }
     }
 
@@ -166,7 +168,7 @@ impl Cache {
         node.unset_node(&mut self.images);
         self.journal.note(place);
         self.topologies.node_changed(node);
-        self.order.changed();
+        self.order.changed(node);
         self.vacate_if_empty(place);
     }
 

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use client::labels::LabelIndex;
+
 use super::node::NodeInfo;
 use super::pod::PodInfo;
 use super::pod_affinity::Term;
-use super::selection::{BySelection, Namespaces, Selection};
+use super::selection::{ANY_NAMESPACE, BySelection, Namespaces, Selection};
 
 /// Selections that are counted at once; with more, all are counted anew when they are next needed.
 const MAX_SELECTIONS: usize = 4096;
@@ -18,6 +20,10 @@ pub struct PerNode(Vec<(u32, u32)>);
 impl PerNode {
     pub fn iter(&self) -> impl Iterator<Item = (u32, i64)> {
         self.0.iter().map(|(node, count)| (*node, i64::from(*count)))
+    }
+
+    pub fn nodes(&self) -> usize {
+        self.0.len()
     }
 
     pub fn on(&self, node: u32) -> i64 {
@@ -46,18 +52,37 @@ pub type CountId = u32;
 #[derive(Default)]
 pub struct Counts {
     followed: BySelection<PerNode>,
+    /// The nodes of pods by namespace and label. Built for the first selection.
+    namespaced: Option<LabelIndex>,
+    /// The same by label alone. Built for the first selection that spans namespaces.
+    cluster_wide: Option<LabelIndex>,
     /// Terms of placed pods, by what they say.
     carried: BySelection<(Arc<Term>, PerNode)>,
 }
 
 impl Counts {
-    /// Counts all pods when the selection is new.
+    /// A new selection is counted on the nodes that have a pod with its rarest label.
     pub fn follow(&mut self, selection: &Arc<Selection>, nodes: &[NodeInfo], namespaces: &Namespaces) -> CountId {
         if let Some(id) = self.followed.id(selection.key()) {
             return id;
         }
-        let count = |node: &NodeInfo| node.pods.iter().filter(|pod| selection.includes(pod, namespaces)).count() as u32;
-        let all = nodes.iter().map(|node| (node.place, count(node))).filter(|(_, count)| *count > 0).collect();
+        let (namespace, requirements) = selection.scope();
+        let is_wide = namespace == ANY_NAMESPACE;
+        let index = if is_wide { &mut self.cluster_wide } else { &mut self.namespaced }.get_or_insert_with(|| {
+            let mut index = LabelIndex::default();
+            for node in nodes {
+                node.pods
+                    .iter()
+                    .for_each(|pod| index.insert(node.place, if is_wide { ANY_NAMESPACE } else { &pod.key.namespace }, pod.labels()));
+            }
+            index
+        });
+        let places = index.candidates(namespace, requirements).unwrap_or_else(|| (0..nodes.len() as u32).collect());
+        let count = |node: &NodeInfo| {
+            client::visits::add(node.pods.len());
+            node.pods.iter().filter(|pod| selection.includes(pod, namespaces)).count() as u32
+        };
+        let all = places.into_iter().map(|place| (place, count(&nodes[place as usize]))).filter(|(_, count)| *count > 0).collect();
         self.followed.insert(selection.key(), selection, PerNode(all))
     }
 
@@ -73,6 +98,8 @@ impl Counts {
 
     pub fn pod_came(&mut self, pod: &PodInfo, node: u32, namespaces: &Namespaces) {
         self.followed.change_of_pod(pod, namespaces, |count| count.add(node));
+        self.namespaced.iter_mut().for_each(|index| index.insert(node, &pod.key.namespace, pod.labels()));
+        self.cluster_wide.iter_mut().for_each(|index| index.insert(node, ANY_NAMESPACE, pod.labels()));
         for term in pod.between.iter().flat_map(|between| between.terms()) {
             let id = self
                 .carried
@@ -86,6 +113,8 @@ impl Counts {
 
     pub fn pod_left(&mut self, pod: &PodInfo, node: u32, namespaces: &Namespaces) {
         self.followed.change_of_pod(pod, namespaces, |count| count.subtract(node));
+        self.namespaced.iter_mut().for_each(|index| index.remove(node, &pod.key.namespace, pod.labels()));
+        self.cluster_wide.iter_mut().for_each(|index| index.remove(node, ANY_NAMESPACE, pod.labels()));
         for term in pod.between.iter().flat_map(|between| between.terms()) {
             let Some((_, nodes)) = self.carried.id(term.key()).and_then(|id| self.carried.get_mut(id)) else { continue };
             nodes.subtract(node);

@@ -56,7 +56,10 @@ impl Devices {
         if let Some(name) = resource.strip_prefix(CLASS_PREFIX) {
             return self.classes.get("", name);
         }
-        let naming = self.classes.iter().filter(|class| class.spec.extended_resource_name.as_deref() == Some(resource));
+        let naming = self
+            .classes
+            .iter()
+            .filter(|class| class.spec.as_ref().and_then(|spec| spec.extended_resource_name.as_deref()) == Some(resource));
         let age = |class: &DeviceClass| class.metadata.creation_timestamp.as_ref().map(|time| time.0);
         naming.max_by(|one, other| age(one).cmp(&age(other)).then_with(|| other.metadata.name.cmp(&one.metadata.name)))
     }

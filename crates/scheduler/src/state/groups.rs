@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use client::known::KnownPod;
 use client::{Delta, ObjectKey};
 
@@ -63,7 +63,7 @@ impl Group {
 
     /// Whoever drives away one of its pods drives away all.
     pub fn goes_as_a_whole(&self) -> bool {
-        self.object.as_ref().is_some_and(|object| object.spec.disruption_mode.as_deref() == Some("PodGroup"))
+        self.object.as_ref().is_some_and(|object| object.spec.disruption_mode.as_ref().is_some_and(|mode| mode.all.is_some()))
     }
 
     fn is_void(&self) -> bool {

@@ -24,10 +24,14 @@ impl Journal {
         self.forgotten + self.places.len() as u64
     }
 
+    /// As [`Self::since`], but in the order of the changes and with duplicates.
+    pub fn entries_since(&self, then: u64) -> Option<&[u32]> {
+        self.places.get(usize::try_from(then.checked_sub(self.forgotten)?).ok()?..)
+    }
+
     /// The places of the nodes that changed since `then`, each once, sorted; `None`: too many to know.
     pub fn since(&self, then: u64) -> Option<Vec<u32>> {
-        let first = usize::try_from(then.checked_sub(self.forgotten)?).ok()?;
-        let mut changed = self.places.get(first..)?.to_vec();
+        let mut changed = self.entries_since(then)?.to_vec();
         changed.sort_unstable();
         changed.dedup();
         Some(changed)

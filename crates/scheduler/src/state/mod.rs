@@ -17,6 +17,7 @@ pub mod pod_affinity;
 pub mod queue;
 pub mod resources;
 pub mod selection;
+pub mod sparse;
 pub mod spread;
 pub mod tally;
 pub mod topology;

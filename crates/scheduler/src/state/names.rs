@@ -17,6 +17,10 @@ impl Names {
         self.uses.len()
     }
 
+    pub fn in_use(&self) -> usize {
+        self.ids.len()
+    }
+
     pub fn find(&self, name: &str) -> Option<u32> {
         self.ids.get(name).copied()
     }

@@ -5,10 +5,15 @@ use std::sync::Arc;
 
 use super::node::NodeInfo;
 
+/// The zones are interleaved again when one node in this many has changed. Until then, new nodes are appended.
+const REBUILD_RATIO: usize = 32;
+
 #[derive(Default)]
 pub struct Order {
     places: Arc<Vec<u32>>,
-    is_stale: bool,
+    /// Where each node is in `places`.
+    positions: HashMap<u32, usize>,
+    changes: usize,
 }
 
 impl Order {
@@ -17,14 +22,26 @@ impl Order {
     }
 
     /// A node came, went or moved.
-    pub fn changed(&mut self) {
-        self.is_stale = true;
+    pub fn changed(&mut self, node: &NodeInfo) {
+        self.changes += 1;
+        let places = Arc::make_mut(&mut self.places);
+        if node.node.is_some() {
+            self.positions.entry(node.place).or_insert_with(|| {
+                places.push(node.place);
+                places.len() - 1
+            });
+        } else if let Some(position) = self.positions.remove(&node.place) {
+            places.swap_remove(position);
+            self.positions.extend(places.get(position).map(|moved| (*moved, position)));
+        }
     }
 
     pub fn refresh(&mut self, nodes: &[NodeInfo]) {
-        if !std::mem::take(&mut self.is_stale) {
+        if self.changes * REBUILD_RATIO <= self.places.len() {
             return;
         }
+        self.changes = 0;
+        client::visits::add(nodes.len());
         let mut zones: Vec<Vec<u32>> = Vec::new();
         let mut known: HashMap<(&str, &str), usize> = HashMap::new();
         for node in nodes.iter().filter(|node| node.node.is_some()) {
@@ -36,6 +53,7 @@ impl Order {
         }
         let longest = zones.iter().map(Vec::len).max().unwrap_or(0);
         self.places = Arc::new((0..longest).flat_map(|turn| zones.iter().filter_map(move |zone| zone.get(turn).copied())).collect());
+        self.positions = self.places.iter().copied().zip(0..).collect();
     }
 }
 
@@ -65,8 +83,12 @@ mod tests {
         };
         let nodes: Vec<NodeInfo> = ["a", "a", "a", "b", "c", "b"].into_iter().enumerate().map(node).collect();
         let mut order = Order::default();
-        order.changed();
+        nodes.iter().for_each(|node| order.changed(node));
         order.refresh(&nodes);
         assert_eq!(**order.places(), [0, 3, 4, 1, 5, 2]);
+        for gone in [3, 2, 2] {
+            order.changed(&NodeInfo::new("n", gone));
+        }
+        assert_eq!(**order.places(), [0, 5, 4, 1]);
     }
 }

@@ -38,14 +38,14 @@ impl Controller for ReplicationController {
 impl Controller for ReplicaSet {
     const KIND: &'static str = "ReplicaSet";
     fn selector(&self) -> Option<LabelSelector> {
-        Some(self.spec.as_ref()?.selector.clone())
+        Some(self.spec.selector.clone())
     }
 }
 
 impl Controller for StatefulSet {
     const KIND: &'static str = "StatefulSet";
     fn selector(&self) -> Option<LabelSelector> {
-        Some(self.spec.as_ref()?.selector.clone())
+        Some(self.spec.selector.clone())
     }
 }
 

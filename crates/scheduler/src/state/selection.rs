@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use api::core::v1::{Namespace, PodAffinityTerm};
 use api::meta::v1::LabelSelector;
-use api::selector::{Operator, Selector};
+use api::selector::{Requirement, Selector};
+use client::labels::SelectorIndex;
 
 use super::pod::PodInfo;
+
+/// In an index, the namespace of selections that span several.
+pub const ANY_NAMESPACE: &str = "";
 
 /// The labels of namespaces, for terms that choose namespaces by them.
 #[derive(Default)]
@@ -119,10 +123,11 @@ impl Selection {
             })
     }
 
-    /// A label that every pod of the selection has, with its possible values.
-    fn anchor(&self) -> Option<(&str, &BTreeSet<String>)> {
-        let requirements = self.parts.iter().flat_map(|part| part.labels.requirements());
-        requirements.filter(|one| one.operator == Operator::In).map(|one| (one.key.as_str(), &one.values)).next()
+    /// A namespace and label requirements that every selected pod has, for indexes.
+    pub fn scope(&self) -> (&str, &[Requirement]) {
+        let Some(part) = self.parts.first() else { return (ANY_NAMESPACE, &[]) };
+        let only = part.namespaces.first().filter(|_| part.namespaces.len() == 1 && part.namespace_labels.is_none());
+        (only.map_or(ANY_NAMESPACE, String::as_str), part.labels.requirements())
     }
 }
 
@@ -131,15 +136,12 @@ pub struct BySelection<T> {
     entries: Vec<Option<(Arc<Selection>, T)>>,
     free: Vec<u32>,
     ids: HashMap<String, u32>,
-    /// Label to value to the entries whose pods all have it.
-    by_label: HashMap<String, HashMap<String, Vec<u32>>>,
-    /// Entries whose pods have no label in common.
-    others: Vec<u32>,
+    index: SelectorIndex<u32>,
 }
 
 impl<T> Default for BySelection<T> {
     fn default() -> Self {
-        Self { entries: Vec::new(), free: Vec::new(), ids: HashMap::new(), by_label: HashMap::new(), others: Vec::new() }
+        Self { entries: Vec::new(), free: Vec::new(), ids: HashMap::new(), index: SelectorIndex::default() }
     }
 }
 
@@ -182,35 +184,16 @@ impl<T> BySelection<T> {
             }
         };
         self.ids.insert(key.to_owned(), id);
-        match selection.anchor() {
-            None => self.others.push(id),
-            Some((label, values)) => {
-                let by_value = self.by_label.entry(label.to_owned()).or_default();
-                values.iter().for_each(|value| by_value.entry(value.clone()).or_default().push(id));
-            }
-        }
+        let (namespace, requirements) = selection.scope();
+        self.index.insert(id, namespace, requirements);
         id
     }
 
     pub fn remove(&mut self, key: &str) {
         let Some(id) = self.ids.remove(key) else { return };
-        let Some((selection, _)) = self.entries[id as usize].take() else { return };
+        self.entries[id as usize] = None;
         self.free.push(id);
-        let Some((label, values)) = selection.anchor() else {
-            return self.others.retain(|known| *known != id);
-        };
-        let Some(by_value) = self.by_label.get_mut(label) else { return };
-        for value in values {
-            if let Some(ids) = by_value.get_mut(value) {
-                ids.retain(|known| *known != id);
-                if ids.is_empty() {
-                    by_value.remove(value);
-                }
-            }
-        }
-        if by_value.is_empty() {
-            self.by_label.remove(label);
-        }
+        self.index.remove(&id);
     }
 
     /// Removes what `keep` does not want, by key.
@@ -221,24 +204,22 @@ impl<T> BySelection<T> {
         gone.iter().for_each(|key| self.remove(key));
     }
 
-    fn candidates(&self, pod: &PodInfo) -> impl Iterator<Item = u32> {
-        let labels = pod.labels().into_iter().flatten();
-        let anchored = labels.filter_map(move |(label, value)| self.by_label.get(label)?.get(value)).flatten();
-        anchored.chain(&self.others).copied()
+    fn candidates(&self, pod: &PodInfo) -> Vec<u32> {
+        let mut ids = self.index.candidates(&pod.key.namespace, pod.labels());
+        if pod.key.namespace != ANY_NAMESPACE {
+            ids.extend(self.index.candidates(ANY_NAMESPACE, pod.labels()));
+        }
+        ids
     }
 
     /// Every entry whose selection includes the pod.
     pub fn of_pod(&self, pod: &PodInfo, namespaces: &Namespaces) -> impl Iterator<Item = &T> {
-        let entries = self.candidates(pod).filter_map(move |id| self.entries[id as usize].as_ref());
+        let entries = self.candidates(pod).into_iter().filter_map(move |id| self.entries[id as usize].as_ref());
         entries.filter(move |(selection, _)| selection.includes(pod, namespaces)).map(|(_, value)| value)
     }
 
     pub fn change_of_pod(&mut self, pod: &PodInfo, namespaces: &Namespaces, mut change: impl FnMut(&mut T)) {
-        if self.is_empty() {
-            return;
-        }
-        let ids: Vec<u32> = self.candidates(pod).collect();
-        for id in ids {
+        for id in self.candidates(pod) {
             if let Some((selection, value)) = &mut self.entries[id as usize]
                 && selection.includes(pod, namespaces)
             {
@@ -268,7 +249,7 @@ mod tests {
         index.insert("key", &selection, 1);
         assert_eq!(index.of_pod(pod, &namespaces).count(), usize::from(wanted), "{term}: the index agrees");
         index.remove("key");
-        assert!(index.is_empty() && index.by_label.is_empty() && index.others.is_empty());
+        assert!(index.is_empty());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::counts::PerNode;
 use super::journal::Journal;
+use super::sparse::SparseVec;
 use super::topology::{Topology, TopologyId};
 
 /// Pairs of selection and topology that are remembered.
@@ -13,36 +14,37 @@ pub struct Tally {
     /// How many changes the cluster's journal had.
     then: Option<u64>,
     /// By the node's place: to which domain it has added how many.
-    added: Vec<(u32, u32)>,
-    by_domain: Vec<i64>,
+    added: SparseVec<(u32, u32)>,
+    by_domain: SparseVec<i64>,
 }
 
 impl Tally {
     pub fn on_node(&self, place: u32) -> i64 {
-        self.added[place as usize].1.into()
+        self.added.get(place as usize).1.into()
     }
 
     pub fn in_domain(&self, value: usize) -> i64 {
-        self.by_domain[value]
+        self.by_domain.get(value)
     }
 
     /// `places`: more than any of a node.
     pub fn refresh(&mut self, counts: &PerNode, topology: &Topology, journal: &Journal, places: usize) {
-        let changed = self.then.replace(journal.now()).and_then(|then| journal.since(then));
+        let changed = self.then.replace(journal.now()).and_then(|then| journal.entries_since(then));
+        let changed = changed.filter(|changed| changed.len() <= counts.nodes());
         if changed.is_none() {
-            self.added.clear();
-            self.by_domain.clear();
+            (self.added, self.by_domain) = (SparseVec::new(places), SparseVec::new(topology.limit()));
         }
-        self.added.resize(places, (0, 0));
-        self.by_domain.resize(self.by_domain.len().max(topology.limit()).max(1), 0);
         let set = |(place, count): (u32, i64)| {
-            let new = topology.of(place).map_or((0, 0), |value| (value as u32, count as u32));
-            let old = std::mem::replace(&mut self.added[place as usize], new);
-            self.by_domain[old.0 as usize] -= i64::from(old.1);
-            self.by_domain[new.0 as usize] += i64::from(new.1);
+            let new = topology.of(place).filter(|_| count > 0).map_or((0, 0), |value| (value as u32, count as u32));
+            if self.added.get(place as usize) == new {
+                return;
+            }
+            let old = std::mem::replace(self.added.get_mut(place as usize), new);
+            *self.by_domain.get_mut(old.0 as usize) -= i64::from(old.1);
+            *self.by_domain.get_mut(new.0 as usize) += i64::from(new.1);
         };
         match changed {
-            Some(changed) => changed.into_iter().map(|place| (place, counts.on(place))).for_each(set),
+            Some(changed) => changed.iter().copied().map(|place| (place, counts.on(place))).for_each(set),
             None => counts.iter().for_each(set),
         }
     }
@@ -57,7 +59,13 @@ impl Tallies {
     pub fn take(&mut self, selection: &str, topology: TopologyId) -> Tally {
         match self.0.iter().rposition(|tally| tally.topology == topology && tally.selection == selection) {
             Some(at) => self.0.remove(at),
-            None => Tally { selection: selection.to_owned(), topology, then: None, added: Vec::new(), by_domain: Vec::new() },
+            None => Tally {
+                selection: selection.to_owned(),
+                topology,
+                then: None,
+                added: SparseVec::default(),
+                by_domain: SparseVec::default(),
+            },
         }
     }
 

@@ -32,8 +32,9 @@ impl Topology {
         self.values.limit()
     }
 
-    pub fn nodes_with(&self, value: usize) -> u32 {
-        self.values.uses(value as u32)
+    /// The number of distinct values.
+    pub fn domains(&self) -> usize {
+        self.values.in_use()
     }
 
     pub fn labelled(&self) -> usize {

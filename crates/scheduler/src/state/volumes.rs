@@ -1,6 +1,6 @@
 //! Persistent volumes, the claims on them and their classes, as the API has them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub struct Volumes {
     pub claims: Known<PersistentVolumeClaim>,
-    pub volumes: Known<PersistentVolume>,
+    pub volumes: KnownVolumes,
     pub classes: Known<StorageClass>,
     pub drivers: Known<CSIDriver>,
     /// The drivers of each node.
@@ -52,6 +52,48 @@ impl Volumes {
     }
 }
 
+/// PersistentVolumes, indexed by the claim that they refer to.
+#[derive(Default)]
+pub struct KnownVolumes {
+    all: Known<PersistentVolume>,
+    /// Pairs of claim and volume name. Free volumes have an empty claim.
+    by_claim: BTreeSet<(ObjectKey, String)>,
+}
+
+impl KnownVolumes {
+    pub fn get(&self, name: &str) -> Option<&Arc<PersistentVolume>> {
+        self.all.get("", name)
+    }
+
+    /// The volumes that refer to the claim, and the free ones.
+    pub fn bindable(&self, claim: ObjectKey) -> Vec<Arc<PersistentVolume>> {
+        let of = |claim: ObjectKey| self.by_claim.range((claim.clone(), String::new())..).take_while(move |(other, _)| *other == claim);
+        let found: Vec<_> = of(claim).chain(of(ObjectKey::default())).filter_map(|(_, name)| self.get(name).cloned()).collect();
+        client::visits::add(found.len());
+        found
+    }
+
+    pub fn changed(&mut self, delta: &Delta<PersistentVolume>) {
+        self.update(&key_of(&**delta.object()).name, |all| all.changed(delta));
+    }
+
+    pub fn written(&mut self, volume: PersistentVolume) {
+        self.update(&key_of(&volume).name, |all| all.written(volume));
+    }
+
+    fn update(&mut self, name: &str, change: impl FnOnce(&mut Known<PersistentVolume>)) {
+        let entry = |all: &Known<PersistentVolume>| {
+            let claim = api::volumes::volume_spec(all.get("", name)?).claim_ref.clone().unwrap_or_default();
+            Some((ObjectKey::new(claim.namespace.unwrap_or_default(), claim.name.unwrap_or_default()), name.to_owned()))
+        };
+        if let Some(old) = entry(&self.all) {
+            self.by_claim.remove(&old);
+        }
+        change(&mut self.all);
+        self.by_claim.extend(entry(&self.all));
+    }
+}
+
 /// The newest state of each object.
 pub struct Known<K>(HashMap<ObjectKey, Arc<K>>);
 
@@ -71,6 +113,7 @@ impl<K: Object> Known<K> {
     }
 
     pub fn list(&self) -> Vec<Arc<K>> {
+        client::visits::add(self.0.len());
         self.0.values().cloned().collect()
     }
 

@@ -57,7 +57,7 @@ struct Choice<'c> {
 }
 
 pub fn requests_of(claim: &ResourceClaim) -> impl Iterator<Item = &DeviceRequest> {
-    claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten())
+    claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.requests.iter().flatten())
 }
 
 fn tolerated(taint: &DeviceTaint, tolerations: &[DeviceToleration]) -> bool {
@@ -158,7 +158,7 @@ impl Search<'_> {
         let class = self.classes.iter().find(|class| class.metadata.name.as_deref() == Some(wish.class));
         let class = class.ok_or_else(|| format!("request {name}: device class {} does not exist", wish.class))?;
         let count = (wish.mode != Some("All")).then(|| usize::try_from(wish.count.unwrap_or(1)).unwrap_or(1));
-        let all = class.spec.selectors.iter().flatten().chain(wish.selectors.into_iter().flatten());
+        let all = class.spec.iter().flat_map(|spec| &spec.selectors).flatten().chain(wish.selectors.into_iter().flatten());
         let programs = all.filter_map(|selector| Some(self.selectors.get(&selector.cel.as_ref()?.expression)));
         let programs = programs.collect::<Result<Vec<_>, _>>().map_err(|cause| format!("request {name}: {cause}"))?;
         let mut fitting = Vec::new();
@@ -320,7 +320,8 @@ impl Way<'_, '_> {
 
     /// Whether the claim's constraints allow what is chosen for it so far.
     fn holds(&self, claim: usize) -> bool {
-        let constraints = self.claims[claim].spec.devices.iter().flat_map(|devices| devices.constraints.iter().flatten());
+        let constraints =
+            self.claims[claim].spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.constraints.iter().flatten());
         constraints.into_iter().all(|constraint| {
             let named = |name: &str| {
                 let names = constraint.requests.as_deref().unwrap_or_default();
@@ -355,6 +356,7 @@ impl Way<'_, '_> {
                 consumed_capacity: share.map(|share| share.into_iter().map(|(name, amount)| (name, amount.to_quantity())).collect()),
                 binding_conditions: offer.device.binding_conditions.clone(),
                 binding_failure_conditions: offer.device.binding_failure_conditions.clone(),
+                skip_node_operations: None,
             }
         });
         let results: Vec<_> = results.collect();
@@ -373,13 +375,13 @@ impl Way<'_, '_> {
             }
         }
         let of_classes = used.iter().flat_map(|choice| {
-            choice.class.spec.config.iter().flatten().map(|config| DeviceAllocationConfiguration {
+            choice.class.spec.iter().flat_map(|spec| &spec.config).flatten().map(|config| DeviceAllocationConfiguration {
                 source: "FromClass".into(),
                 requests: Some(vec![choice.name.clone()]),
                 opaque: config.opaque.clone(),
             })
         });
-        let of_claim = self.claims[claim].spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
+        let of_claim = self.claims[claim].spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.config.iter().flatten());
         let is_used = |name: &String| !name.contains('/') || used.iter().any(|choice| choice.name == *name);
         let of_claim = of_claim.filter(|config| config.requests.as_ref().is_none_or(|names| names.is_empty() || names.iter().any(is_used)));
         let of_claim = of_claim.map(|config| DeviceAllocationConfiguration {

@@ -107,7 +107,7 @@ pub fn claim(pod: &PodInfo, requests: Vec<DeviceRequest>) -> ResourceClaim {
     };
     api::volumes::annotate(&mut metadata, FOR_RESOURCES, "true");
     let devices = DeviceClaim { requests: Some(requests), ..DeviceClaim::default() };
-    ResourceClaim { metadata, spec: ResourceClaimSpec { devices: Some(devices) }, status: None }
+    ResourceClaim { metadata, spec: Some(ResourceClaimSpec { devices: Some(devices) }), status: None }
 }
 
 #[cfg(test)]

@@ -14,9 +14,10 @@ use std::sync::Arc;
 
 use api::core::v1::PodExtendedResourceClaimStatus;
 use api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceClaimConsumerReference};
-use api::scheduling::v1alpha2::PodGroupResourceClaim;
+use api::scheduling::v1beta1::PodGroupResourceClaim;
 use parking_lot::Mutex;
 
+use crate::changes;
 use crate::cycle::Attempt;
 use crate::framework::{
     ClusterEvent, Events, Filter, Plugin, Points, PostFilter, PreBind, PreFilter, Refusal, Rejection, VolumeWrite, normalize,
@@ -277,7 +278,7 @@ fn claims_of(pod: &PodInfo, cluster: &Cache) -> Vec<Arc<ResourceClaim>> {
 /// Which containers have what of the claim for extended resources.
 fn shown(claim: &ResourceClaim, pod: &PodInfo, cluster: &Cache) -> Option<VolumeWrite> {
     let mut mappings = extended::wanted(pod.pod.spec.as_ref()?, &extended::backed(pod, cluster)).mappings;
-    let requests = claim.spec.devices.as_ref()?.requests.as_ref()?;
+    let requests = claim.spec.as_ref()?.devices.as_ref()?.requests.as_ref()?;
     mappings.retain(|mapping| requests.iter().any(|request| request.name == mapping.request_name));
     let shown = PodExtendedResourceClaimStatus { request_mappings: mappings, resource_claim_name: claim.metadata.name.clone()? };
     Some(VolumeWrite::Shown(pod.key.clone(), pod.uid.clone(), Box::new(shown)))
@@ -345,7 +346,10 @@ impl Plugin for DynamicResources {
         PostFilter::GiveBack { message: "deallocation of ResourceClaim completed".into(), write }
     }
 
-    fn score(&self, pod: &PodInfo, nodes: &[u32], _cluster: &mut Cache, scores: &mut [i64]) -> bool {
+    fn score(&self, pod: &PodInfo, nodes: &[u32], cluster: &mut Cache, scores: &mut [i64]) -> bool {
+        if !cluster.features.includes(changes::SCORES_DEVICE_ALTERNATIVES) {
+            return false;
+        }
         // For a pod without claims the ranks are those of an earlier one.
         let Some(ranks) = has_claims(pod).then(|| self.ranks.lock()).filter(|ranks| !ranks.is_empty()) else { return false };
         for (score, place) in scores.iter_mut().zip(nodes) {

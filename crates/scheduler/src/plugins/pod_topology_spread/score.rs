@@ -2,6 +2,7 @@
 
 use super::counts;
 use crate::framework::MAX_NODE_SCORE;
+use crate::state::sparse::SparseVec;
 use crate::state::spread::Spread;
 use crate::state::topology::Topology;
 use crate::state::{Cache, PodInfo};
@@ -19,13 +20,13 @@ pub(super) fn spread(pod: &PodInfo, wishes: &[Spread], all_labels: bool, nodes: 
         let is_by_node = wish.topology == HOSTNAME;
         let all_count = all_in && !(wish.honors_taints || wish.honors_affinity && pod.affinity.is_required());
         let tally = (is_by_node || all_count).then(|| cluster.take_tally(&wish.selection, *topology));
-        let mut by_value = Vec::new();
+        let mut by_value = SparseVec::<i64>::new(cluster.topology(*topology).limit());
         if tally.is_none() {
             let (count, values) = (cluster.follow_count(&wish.selection), cluster.topology(*topology));
-            by_value.resize(values.limit(), 0);
+
             for (node, count) in cluster.count(count).iter().filter(|(node, _)| is_in(cluster, *node)) {
                 if let Some(value) = values.of(node).filter(|_| counts(wish, pod, cluster.at(node))) {
-                    by_value[value] += count;
+                    *by_value.get_mut(value) += count;
                 }
             }
         }
@@ -39,7 +40,7 @@ pub(super) fn spread(pod: &PodInfo, wishes: &[Spread], all_labels: bool, nodes: 
             let pods = match &tally {
                 Some(tally) if is_by_node => tally.on_node(*node),
                 Some(tally) => tally.in_domain(value),
-                None => by_value[value],
+                None => by_value.get(value),
             };
             *sum += pods as f64 * weight + tolerance;
         }

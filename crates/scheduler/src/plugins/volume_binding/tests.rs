@@ -52,7 +52,8 @@ fn check(names: &[&str], claims: &[Value], volumes: &[Value], wanted: [&str; 2])
 
 /// What each of the nodes `a` and `b` says to a pod.
 fn check_in(cluster: &mut Cache, pod: &PodInfo, wanted: [&str; 2]) {
-    let filter = match VolumeBinding.pre_filter(pod, cluster) {
+    let plugin = VolumeBinding::default();
+    let filter = match plugin.pre_filter(pod, cluster) {
         PreFilter::Reject(rejection) => return assert_eq!([&*rejection.reason; 2], wanted),
         PreFilter::Ask(filter) => Some(filter),
         _ => None,
@@ -60,7 +61,7 @@ fn check_in(cluster: &mut Cache, pod: &PodInfo, wanted: [&str; 2]) {
     let answers =
         ["a", "b"].map(|name| match filter.as_ref().map(|filter| filter.test(&node(name), cluster).map_err(|r| filter.reasons(r.code))) {
             Some(Err(reasons)) => reasons.join(","),
-            _ => match VolumeBinding.pre_bind(pod, &node(name), cluster) {
+            _ => match VolumeBinding::default().pre_bind(pod, &node(name), cluster) {
                 PreBind::Ready => "ready".into(),
                 PreBind::Fail(cause) => cause,
                 PreBind::Wait(writes) => writes.iter().map(written).collect::<Vec<_>>().join(","),
@@ -105,7 +106,7 @@ fn what_one_pod_was_promised_the_next_does_not_get() {
     let claims = [claim("c", "static", json!({}), None), claim("d", "static", json!({}), None), claim("e", "later", json!({}), None)];
     let mut cluster = cluster(&claims, &[volume("v", "a", "static"), volume("w", "b", "static")]);
     let first = pod("first", &["c", "e"]);
-    assert!(VolumeBinding.reserve(&first, &node("a"), &cluster).is_ok());
+    assert!(VolumeBinding::default().reserve(&first, &node("a"), &cluster).is_ok());
     cluster.assume(first.clone(), "a");
     check_in(&mut cluster, &first, ["volume v,node a", NO_VOLUME]);
     check_in(&mut cluster, &pod("second", &["d"]), [NO_VOLUME, "volume w"]);
@@ -128,7 +129,7 @@ fn drivers_tell_where_they_have_room() {
         known.capacities.changed(&Delta::Added(Arc::new(serde_json::from_value(capacity).unwrap())));
     }
     let room = room(&claim, &class, &known).unwrap();
-    let has = |zone: &str| room.iter().any(|place| place.matches(&[("zone".to_owned(), zone.to_owned())].into()));
+    let has = |zone: &str| room.iter().any(|(place, _)| place.matches(&[("zone".to_owned(), zone.to_owned())].into()));
     assert_eq!(["much", "little", "small"].map(has), [true, false, false]);
 }
 
@@ -156,4 +157,39 @@ fn what_is_told_of_several_claims() {
     check(&["c", "gone"], &[claim("c", "now", json!({}), None)], &[], ["persistentvolumeclaim \"gone\" not found"; 2]);
     let claims = [claim("c", "now", json!({BIND_COMPLETED: "yes"}), Some("v")), claim("d", "static", json!({}), None)];
     check(&["c", "d"], &claims, &[volume("v", "a", "now")], [NO_VOLUME, &format!("{ELSEWHERE},{NO_VOLUME}")]);
+}
+
+#[test]
+fn nodes_with_more_storage_score_higher() {
+    let scores = |cluster: &mut Cache, release: u8| {
+        ["a", "b"].into_iter().for_each(|name| cluster.set_node(&node(name).node.unwrap()));
+        let features = api::features::Features::of(api::release::Release::of(release));
+        let profile = crate::config::ConfigFile::default().profiles(&features).unwrap().remove(0);
+        let (place, weight) = *profile.stages.score.iter().find(|(place, _)| profile.plugins[*place].name() == "VolumeBinding")?;
+        let mut scores = [0; 2];
+        profile.plugins[place].score(&pod("p", &["c"]), &[0, 1], cluster, &mut scores).then(|| scores.map(|score| score * weight))
+    };
+    let mut large = volume("large", "b", "static");
+    large["spec"]["capacity"]["storage"] = "4Gi".into();
+    let mut existing = cluster(&[claim("c", "static", json!({}), None)], &[volume("small", "a", "static"), large]);
+    assert_eq!([36, 37].map(|release| scores(&mut existing, release)), [None, Some([0, 75])]);
+
+    let mut provisioned = cluster(&[claim("c", "later", json!({}), None)], &[]);
+    let driver = json!({"metadata": {"name": "example.com/disk"}, "spec": {"storageCapacity": true}});
+    provisioned.volumes.drivers.changed(&Delta::Added(Arc::new(serde_json::from_value(driver).unwrap())));
+    for (name, size) in [("a", "10Gi"), ("b", "2Gi")] {
+        let topology = json!({"matchLabels": {"kubernetes.io/hostname": name}});
+        let capacity = json!({"metadata": {"name": name}, "storageClassName": "later", "capacity": size, "nodeTopology": topology});
+        provisioned.volumes.capacities.changed(&Delta::Added(Arc::new(serde_json::from_value(capacity).unwrap())));
+    }
+    assert_eq!(scores(&mut provisioned, 37), Some([90, 50]));
+}
+
+#[test]
+fn volumes_of_other_claims_are_not_visited() {
+    let mut all: Vec<Value> = (0..100).map(|name| volume(&name.to_string(), "a", "static")).collect();
+    all[1..].iter_mut().for_each(|volume| volume["spec"]["claimRef"] = json!({"namespace": "n", "name": "other"}));
+    client::visits::take();
+    check(&["c"], &[claim("c", "static", json!({}), None)], &all, ["volume 0", NO_VOLUME]);
+    assert!(client::visits::take() < 10);
 }
