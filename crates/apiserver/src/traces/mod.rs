@@ -1,62 +1,23 @@
 //! `--tracing-config-file`: one span for each request that is sampled, for an OpenTelemetry collector (component-base/tracing,
 //! apiserver/pkg/endpoints/filters/traces.go).
 
-mod export;
-
 use std::path::Path as File;
 use std::sync::Arc;
 
 use http::{Method, Request, Response, Uri};
-use rand::Rng;
-use serde::Deserialize;
-use tokio::sync::mpsc::{self, Receiver, Sender};
+use serve::traces::{Configuration, Context, Exporter, Kind, Scalar, Span, Tracer, now};
 
 use crate::audit::AUDIT_ID;
-use crate::egress::Egress;
+use crate::egress::{Egress, Network};
 use crate::options::file;
 use crate::pipeline::route;
 
 const FLAG: &str = "--tracing-config-file";
-/// Spans that wait; more are dropped, as OpenTelemetry's exporters do it.
-const WAITING: usize = 2048;
-const MILLION: u32 = 1_000_000;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Configuration {
-    endpoint: Option<String>,
-    #[serde(default)]
-    sampling_rate_per_million: i32,
-}
 
 pub struct Traces {
-    endpoint: String,
-    rate: u32,
+    tracer: Tracer,
     egress: Arc<Egress>,
-    spans: Sender<Span>,
-    waiting: parking_lot::Mutex<Option<Receiver<Span>>>,
-}
-
-/// Who asked on whose behalf, as `traceparent` has it (W3C Trace Context).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Context {
-    trace: u128,
-    span: u64,
-    is_sampled: bool,
-}
-
-impl Context {
-    fn parse(text: &str) -> Option<Self> {
-        let parts: Vec<&str> = text.split('-').collect();
-        let &[version, trace, span, flags, ..] = parts.as_slice() else { return None };
-        let is_hex = |part: &str, length: usize| part.len() == length && part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        if !is_hex(version, 2) || version == "ff" || !is_hex(trace, 32) || !is_hex(span, 16) || !is_hex(flags, 2) {
-            return None;
-        }
-        let flags = u8::from_str_radix(flags, 16).ok()?;
-        let (trace, span) = (u128::from_str_radix(trace, 16).ok()?, u64::from_str_radix(span, 16).ok()?);
-        (trace != 0 && span != 0).then_some(Self { trace, span, is_sampled: flags & 1 == 1 })
-    }
+    exporter: parking_lot::Mutex<Option<Exporter>>,
 }
 
 /// What a request says before it is served.
@@ -65,26 +26,6 @@ pub struct Begun {
     uri: Uri,
     from: Option<Context>,
     at: u64,
-}
-
-#[derive(Debug)]
-struct Span {
-    own: Context,
-    /// Within the caller's trace.
-    parent: Option<u64>,
-    /// A trace that this one only points to.
-    link: Option<Context>,
-    name: String,
-    target: String,
-    method: String,
-    audit_id: String,
-    code: u16,
-    begun: u64,
-    ended: u64,
-}
-
-fn now() -> u64 {
-    u64::try_from(base::clock::now().as_nanosecond()).unwrap_or_default()
 }
 
 /// `GET /api/v1/namespaces/{:namespace}/pods/{:name}`.
@@ -112,55 +53,35 @@ impl Traces {
         let Some(path) = path else { return Ok(None) };
         let versions = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
         let said: Configuration = file::load(FLAG, path, "TracingConfiguration", &versions)?;
-        let wrong = |error: String| format!("{FLAG}: {}: {error}", path.display());
-        let rate = u32::try_from(said.sampling_rate_per_million).ok().filter(|rate| *rate <= MILLION).ok_or_else(|| {
-            wrong(format!(
-                "samplingRatePerMillion: Invalid value: {}: sampling rate must be between 0 and one million",
-                said.sampling_rate_per_million
-            ))
-        })?;
-        let endpoint = said.endpoint.unwrap_or_else(|| "localhost:4317".into());
-        export::place(&endpoint).map_err(|error| wrong(format!("endpoint: Invalid value: {endpoint:?}: {error}")))?;
-        let (spans, waiting) = mpsc::channel(WAITING);
-        Ok(Some(Self { endpoint, rate, egress, spans, waiting: parking_lot::Mutex::new(Some(waiting)) }))
+        let (tracer, exporter) = said.build().map_err(|error| format!("{FLAG}: {}: {error}", path.display()))?;
+        Ok(Some(Self { tracer, egress, exporter: parking_lot::Mutex::new(Some(exporter)) }))
     }
 
     /// Sends what is sampled from now on.
     pub fn start(&self, tasks: &base::Tasks) {
-        if let Some(waiting) = self.waiting.lock().take() {
-            tasks.spawn("apiserver-traces", export::run(self.endpoint.clone(), self.egress.clone(), waiting));
-        }
+        let Some(exporter) = self.exporter.lock().take() else { return };
+        let (egress, (host, port)) = (self.egress.clone(), exporter.collector.clone());
+        let dial: wire::Dial = Box::new(move || {
+            let (egress, host) = (egress.clone(), host.clone());
+            Box::pin(async move { egress.connect(Network::ControlPlane, &host, port).await })
+        });
+        tasks.spawn("apiserver-traces", exporter.run(dial, vec![("service.name", "apiserver".into())]));
     }
 
     pub fn begin<B>(request: &Request<B>) -> Begun {
-        let from = request.headers().get("traceparent").and_then(|value| Context::parse(value.to_str().ok()?));
-        Begun { method: request.method().clone(), uri: request.uri().clone(), from, at: now() }
+        Begun { method: request.method().clone(), uri: request.uri().clone(), from: Context::of(request.headers()), at: now() }
     }
 
     /// Callers who are `trusted` decide themselves whether their traces go on here.
     pub fn end<B>(&self, begun: Begun, is_trusted: bool, response: &Response<B>) {
-        let mut random = rand::rng();
         let parent = begun.from.filter(|_| is_trusted);
-        let is_sampled = parent.map_or_else(|| random.random_range(0..MILLION) < self.rate, |parent| parent.is_sampled);
-        if !is_sampled {
-            return;
-        }
+        let Some(own) = parent.map(Context::child).or_else(|| self.tracer.sample()).filter(|own| own.is_sampled) else { return };
         let audit_id = response.headers().get(AUDIT_ID).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
-        let trace = parent.map_or_else(|| random.random(), |parent| parent.trace);
-        let span = Span {
-            own: Context { trace, span: random.random(), is_sampled },
-            parent: parent.map(|parent| parent.span),
-            link: begun.from.filter(|_| !is_trusted),
-            name: name(&begun.method, &begun.uri),
-            target: begun.uri.to_string(),
-            method: begun.method.to_string(),
-            audit_id,
-            code: response.status().as_u16(),
-            begun: begun.at,
-            ended: now(),
-        };
-        // Nobody waits for a collector.
-        _ = self.spans.try_send(span);
+        let mut span = Span::begin(own, Kind::Server, name(&begun.method, &begun.uri));
+        (span.parent, span.link, span.begun) = (parent, begun.from.filter(|_| !is_trusted), begun.at);
+        span.set_http(&begun.method, response.status());
+        span.attributes.extend([("http.target", Scalar::Text(begun.uri.to_string())), ("audit-id", Scalar::Text(audit_id))]);
+        self.tracer.record(span);
     }
 }
 
@@ -174,17 +95,6 @@ mod tests {
         check("/api/v1/namespaces/default/pods/a/log?follow=true", "GET /api/v1/namespaces/{:namespace}/pods/{:name}/log");
         check("/apis/apps/v1/deployments", "GET /apis/apps/v1/deployments");
         check("/healthz", "GET");
-    }
-
-    #[test]
-    fn parents_are_read() {
-        let check = |text: &str, expected: Option<bool>| assert_eq!(Context::parse(text).map(|c| c.is_sampled), expected, "{text}");
-        check("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", Some(true));
-        check("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00", Some(false));
-        check("00-00000000000000000000000000000000-b7ad6b7169203331-01", None);
-        check("ff-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", None);
-        check("00-0af7-b7ad6b7169203331-01", None);
-        check("", None);
     }
 
     #[test]

@@ -1,20 +1,16 @@
 //! Spans in OpenTelemetry's own form, sent in batches (opentelemetry-proto: collector/trace/v1).
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc::Receiver;
+use http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 
-use super::Span;
-use crate::callouts::grpc;
-use crate::egress::{Egress, Network};
+use super::{Exporter, Span};
 
 const BATCH: usize = 512;
 const EVERY: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const METHOD: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-const SERVER: i32 = 2;
 const ERROR: i32 = 2;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -61,7 +57,7 @@ struct AnyValue {
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-enum Scalar {
+pub enum Scalar {
     #[prost(string, tag = "1")]
     Text(String),
     #[prost(int64, tag = "3")]
@@ -115,72 +111,58 @@ impl From<Span> for Record {
         Self {
             trace_id: span.own.trace.to_be_bytes().to_vec(),
             span_id: span.own.span.to_be_bytes().to_vec(),
-            parent_span_id: span.parent.map(|parent| parent.to_be_bytes().to_vec()).unwrap_or_default(),
+            parent_span_id: span.parent.map(|parent| parent.span.to_be_bytes().to_vec()).unwrap_or_default(),
             name: span.name,
-            kind: SERVER,
+            kind: span.kind as i32,
             start_time_unix_nano: span.begun,
             end_time_unix_nano: span.ended,
-            attributes: vec![
-                attribute("http.request.method", Scalar::Text(span.method)),
-                attribute("http.response.status_code", Scalar::Number(span.code.into())),
-                attribute("http.target", Scalar::Text(span.target)),
-                attribute("audit-id", Scalar::Text(span.audit_id)),
-            ],
+            attributes: span.attributes.into_iter().map(|(key, value)| attribute(key, value)).collect(),
             links: span
                 .link
                 .map(|link| Link { trace_id: link.trace.to_be_bytes().to_vec(), span_id: link.span.to_be_bytes().to_vec() })
                 .into_iter()
                 .collect(),
-            status: (span.code >= 500).then_some(Status { code: ERROR }),
+            status: span.has_failed.then_some(Status { code: ERROR }),
         }
     }
 }
 
-fn request(spans: Vec<Span>) -> Request {
-    let resource = Resource { attributes: vec![attribute("service.name", Scalar::Text("apiserver".into()))] };
+fn request(resource: &[(&str, String)], spans: Vec<Span>) -> Request {
+    let resource = Resource { attributes: resource.iter().map(|(key, value)| attribute(key, Scalar::Text(value.clone()))).collect() };
     let scopes = vec![ScopeSpans { spans: spans.into_iter().map(Record::from).collect() }];
     Request { resources: vec![ResourceSpans { resource: Some(resource), scopes }] }
 }
 
-/// `host:port`, also as a URL.
-pub fn place(endpoint: &str) -> Result<(String, u16), String> {
-    let place = endpoint.strip_prefix("http://").unwrap_or(endpoint);
-    let authority: http::uri::Authority = place.trim_end_matches('/').parse().map_err(|error: http::uri::InvalidUri| error.to_string())?;
-    let port = authority.port_u16().ok_or("it has no port")?;
-    Ok((authority.host().trim_matches(['[', ']']).to_owned(), port))
-}
-
-fn channel(endpoint: &str, egress: Arc<Egress>) -> Result<Channel, String> {
-    let (host, port) = place(endpoint)?;
-    let dial: wire::Dial = Box::new(move || {
-        let (egress, host) = (egress.clone(), host.clone());
-        Box::pin(async move { egress.connect(Network::ControlPlane, &host, port).await })
-    });
-    Ok(wire::grpc_lazily(&Endpoint::from_static("http://collector"), dial))
-}
-
-/// Sends spans until there are no more.
-pub async fn run(endpoint: String, egress: Arc<Egress>, mut waiting: Receiver<Span>) {
-    let channel = match channel(&endpoint, egress) {
-        Ok(channel) => channel,
-        Err(error) => return tracing::error!(endpoint, error, "no traces can be sent"),
+async fn send(channel: &Channel, request: Request) -> Result<tonic::Response<Answer>, tonic::Status> {
+    let call = async {
+        let mut client = tonic::client::Grpc::new(channel.clone());
+        client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+        wire::unary(&mut client, tonic::Request::new(request), PathAndQuery::from_static(METHOD)).await
     };
-    let mut is_well = true;
-    loop {
-        let mut spans = Vec::new();
-        if waiting.recv_many(&mut spans, BATCH).await == 0 {
-            return;
+    tokio::time::timeout(TIMEOUT, call).await.map_err(|_| tonic::Status::deadline_exceeded("the collector does not respond"))?
+}
+
+impl Exporter {
+    /// Sends spans until every `Tracer` is dropped. `dial` connects to the collector, and `resource` describes this process.
+    pub async fn run(mut self, dial: wire::Dial, resource: Vec<(&'static str, String)>) {
+        let channel = wire::grpc_lazily(&Endpoint::from_static("http://collector"), dial);
+        let mut is_healthy = true;
+        loop {
+            let mut spans = Vec::new();
+            if self.spans.recv_many(&mut spans, BATCH).await == 0 {
+                return;
+            }
+            let end = base::clock::monotonic() + EVERY;
+            while spans.len() < BATCH && matches!(tokio::time::timeout_at(end, self.spans.recv_many(&mut spans, BATCH)).await, Ok(1..)) {}
+            let sent = send(&channel, request(&resource, spans)).await;
+            // Once, not for each batch.
+            if let Err(error) = &sent
+                && is_healthy
+            {
+                tracing::warn!(collector = ?self.collector, %error, "traces cannot be sent: they are dropped until the collector answers");
+            }
+            is_healthy = sent.is_ok();
         }
-        let end = base::clock::monotonic() + EVERY;
-        while spans.len() < BATCH && matches!(tokio::time::timeout_at(end, waiting.recv_many(&mut spans, BATCH)).await, Ok(1..)) {}
-        let sent = grpc::call::<_, Answer>(&channel, METHOD, request(spans), TIMEOUT).await;
-        // Once, not for each batch.
-        if let Err(error) = &sent
-            && is_well
-        {
-            tracing::warn!(endpoint, error, "traces cannot be sent: they are dropped until the collector answers");
-        }
-        is_well = sent.is_ok();
     }
 }
 
@@ -188,35 +170,17 @@ pub async fn run(endpoint: String, egress: Arc<Egress>, mut waiting: Receiver<Sp
 mod tests {
     use prost::Message;
 
-    use super::super::Context;
+    use super::super::{Context, Kind};
     use super::*;
 
     #[test]
     fn spans_have_their_form() {
-        let own = Context { trace: 1, span: 2, is_sampled: true };
-        let span = Span {
-            own,
-            parent: Some(3),
-            link: None,
-            name: "GET /api/v1/pods".into(),
-            target: "/api/v1/pods".into(),
-            method: "GET".into(),
-            audit_id: "x".into(),
-            code: 503,
-            begun: 5,
-            ended: 6,
-        };
-        let bytes = request(vec![span]).encode_to_vec();
-        let read = Request::decode(bytes.as_slice()).unwrap();
+        let parent = Context { trace: 1, span: 3, is_sampled: true };
+        let mut span = Span { parent: Some(parent), ..Span::begin(parent.child(), Kind::Server, "GET".into()) };
+        span.set_http(&http::Method::GET, http::StatusCode::SERVICE_UNAVAILABLE);
+        let read = Request::decode(request(&[], vec![span]).encode_to_vec().as_slice()).unwrap();
         let record = &read.resources[0].scopes[0].spans[0];
         assert_eq!((record.trace_id.len(), record.span_id.len(), record.parent_span_id.last()), (16, 8, Some(&3)));
-        assert_eq!((record.kind, record.status.as_ref().unwrap().code), (SERVER, ERROR));
-    }
-
-    #[test]
-    fn endpoints_are_places() {
-        assert_eq!(place("localhost:4317").unwrap(), ("localhost".into(), 4317));
-        assert_eq!(place("http://[::1]:4317/").unwrap(), ("::1".into(), 4317));
-        assert!(place("collector").is_err());
+        assert_eq!((record.kind, record.status.as_ref().unwrap().code), (2, ERROR));
     }
 }
