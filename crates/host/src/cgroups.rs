@@ -29,6 +29,10 @@ pub struct Limits {
     pub cpu_period_us: i64,
     pub memory_bytes: Option<i64>,
     pub pids: Option<i64>,
+    /// Reclaim protection and throttling, which only cgroup v2 has.
+    pub memory_min: Option<i64>,
+    pub memory_low: Option<i64>,
+    pub memory_high: Option<i64>,
 }
 
 fn named(path: &Path, error: &io::Error) -> io::Error {
@@ -160,6 +164,9 @@ fn assignments(controller: &str, limits: &Limits) -> Vec<(&'static str, String)>
             out.extend(limits.cpu_shares.map(|shares| ("cpu.weight", weight(shares).to_string())));
             out.extend(limits.cpu_quota_us.map(|quota| ("cpu.max", format!("{} {}", max(quota), limits.cpu_period_us))));
             out.extend(limits.memory_bytes.map(|bytes| ("memory.max", max(bytes))));
+            out.extend(limits.memory_min.map(|bytes| ("memory.min", max(bytes))));
+            out.extend(limits.memory_low.map(|bytes| ("memory.low", max(bytes))));
+            out.extend(limits.memory_high.map(|bytes| ("memory.high", max(bytes))));
             out.extend(limits.pids.map(|count| ("pids.max", max(count))));
         }
     }

@@ -1,6 +1,6 @@
 //! The host's CPUs: which there are, and which of them share a core, a socket and memory. Reads /sys once; decides nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::Path;
@@ -53,6 +53,51 @@ pub struct Cpu {
     pub socket: usize,
     /// Of memory (NUMA).
     pub node: usize,
+    /// The first CPU that shares the level 3 cache, or 0 where the kernel reports none.
+    pub cache: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NumaNode {
+    pub id: usize,
+    /// Includes the huge pages.
+    pub memory_bytes: u64,
+    /// The number of pages, by page size in bytes.
+    pub huge_pages: BTreeMap<u64, u64>,
+    /// By the other node's ID.
+    pub distances: BTreeMap<usize, u64>,
+}
+
+/// The NUMA nodes that are online. A kernel without NUMA support has none.
+pub fn numa_nodes() -> io::Result<Vec<NumaNode>> {
+    numa_nodes_at(&Path::new(HOST).join("node"))
+}
+
+fn numa_nodes_at(root: &Path) -> io::Result<Vec<NumaNode>> {
+    if !root.try_exists()? {
+        return Ok(Vec::new());
+    }
+    let online = read(&root.join("online"))?.parse::<CpuSet>().map_err(io::Error::other)?.0;
+    let pool = |entry: std::fs::DirEntry| {
+        let kilobytes: u64 = entry.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
+        Some((kilobytes * 1024, read(&entry.path().join("nr_hugepages")).ok()?.trim().parse().ok()?))
+    };
+    let node = |&id: &usize| {
+        let directory = root.join(format!("node{id}"));
+        let (meminfo, distances) = (read(&directory.join("meminfo"))?, read(&directory.join("distance"))?);
+        let total = meminfo.split_whitespace().skip_while(|word| *word != "MemTotal:").nth(1).and_then(|text| text.parse::<u64>().ok());
+        Ok(NumaNode {
+            id,
+            memory_bytes: total.ok_or_else(|| io::Error::other(format!("{}/meminfo has no MemTotal", directory.display())))? * 1024,
+            huge_pages: std::fs::read_dir(directory.join("hugepages")).into_iter().flatten().flatten().filter_map(pool).collect(),
+            distances: online.iter().copied().zip(distances.split_whitespace().map_while(|text| text.parse().ok())).collect(),
+        })
+    };
+    online.iter().map(node).collect()
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    std::fs::read_to_string(path).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 
 /// All CPUs that are online.
@@ -61,10 +106,7 @@ pub fn topology() -> io::Result<Vec<Cpu>> {
 }
 
 fn topology_at(root: &Path) -> io::Result<Vec<Cpu>> {
-    let read = |path: &str| {
-        let path = root.join(path);
-        std::fs::read_to_string(&path).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
-    };
+    let read = |path: &str| read(&root.join(path));
     let set = |path: &str| read(path)?.parse::<CpuSet>().map_err(io::Error::other);
     // A kernel without NUMA has no such folder.
     let nodes = set("node/online").unwrap_or_default().0;
@@ -72,7 +114,7 @@ fn topology_at(root: &Path) -> io::Result<Vec<Cpu>> {
         nodes.into_iter().filter_map(|node| Some((node, set(&format!("node/node{node}/cpulist")).ok()?))).collect();
     let mut cpus: Vec<Cpu> = Vec::new();
     // By socket and the kernel's number of the core.
-    let mut cores = std::collections::BTreeMap::new();
+    let mut cores = BTreeMap::new();
     for id in set("cpu/online")?.0 {
         let number = |file: &str| -> io::Result<i64> {
             let text = read(&format!("cpu/cpu{id}/topology/{file}"))?;
@@ -82,7 +124,8 @@ fn topology_at(root: &Path) -> io::Result<Vec<Cpu>> {
         let (socket, core) = (usize::try_from(number("physical_package_id")?).unwrap_or(0), number("core_id")?);
         let core = *cores.entry((socket, core)).or_insert(id);
         let node = nodes.iter().find(|(_, cpus)| cpus.0.contains(&id)).map_or(0, |(node, _)| *node);
-        cpus.push(Cpu { id, core, socket, node });
+        let cache = set(&format!("cpu/cpu{id}/cache/index3/shared_cpu_list")).unwrap_or_default().0.first().copied().unwrap_or(0);
+        cpus.push(Cpu { id, core, socket, node, cache });
     }
     Ok(cpus)
 }
@@ -115,8 +158,15 @@ mod tests {
         for (id, socket) in [(0, 0), (1, 1), (2, 0), (3, 1)] {
             write(&format!("cpu/cpu{id}/topology/physical_package_id"), &format!("{socket}\n"));
             write(&format!("cpu/cpu{id}/topology/core_id"), "0\n");
+            write(&format!("cpu/cpu{id}/cache/index3/shared_cpu_list"), &format!("{socket},{}\n", socket + 2));
+            write(&format!("node/node{socket}/meminfo"), &format!("Node {socket} MemTotal:   8192 kB\n"));
+            write(&format!("node/node{socket}/distance"), ["10 21\n", "21 10\n"][socket]);
         }
+        write("node/node1/hugepages/hugepages-2048kB/nr_hugepages", "3\n");
+        let second = NumaNode { id: 1, memory_bytes: 8 << 20, huge_pages: [(2 << 20, 3)].into(), distances: [(0, 21), (1, 10)].into() };
+        assert_eq!(numa_nodes_at(&dir.path().join("node")).unwrap()[1..], [second]);
         let found = topology_at(dir.path()).unwrap();
+        assert!(found.iter().all(|cpu| cpu.cache == cpu.socket));
         let places: Vec<_> = found.iter().map(|cpu| (cpu.id, cpu.core, cpu.socket, cpu.node)).collect();
         assert_eq!(places, [(0, 0, 0, 0), (1, 1, 1, 1), (2, 0, 0, 0), (3, 1, 1, 1)]);
         assert!(topology_at(&dir.path().join("none")).unwrap_err().to_string().contains("cpu/online"));

@@ -199,6 +199,9 @@ fn properties(limits: &Limits, version: Version) -> Vec<(&'static str, u64)> {
         Version::V2 => {
             out.extend(limits.cpu_shares.map(|shares| ("CPUWeight", weight(shares))));
             out.extend(limits.memory_bytes.map(|bytes| ("MemoryMax", number(bytes))));
+            out.extend(limits.memory_min.map(|bytes| ("MemoryMin", number(bytes))));
+            out.extend(limits.memory_low.map(|bytes| ("MemoryLow", number(bytes))));
+            out.extend(limits.memory_high.map(|bytes| ("MemoryHigh", number(bytes))));
         }
     }
     out.extend(limits.cpu_quota_us.map(|microseconds| ("CPUQuotaPerSecUSec", quota(microseconds))));

@@ -4,8 +4,14 @@ use super::*;
 
 #[test]
 fn values_of_both_versions() {
-    let limits =
-        Limits { cpu_shares: Some(1024), cpu_quota_us: Some(-1), cpu_period_us: 100_000, memory_bytes: Some(1 << 20), pids: Some(-1) };
+    let limits = Limits {
+        cpu_shares: Some(1024),
+        cpu_quota_us: Some(-1),
+        cpu_period_us: 100_000,
+        memory_bytes: Some(1 << 20),
+        pids: Some(-1),
+        ..Limits::default()
+    };
     let check = |controller: &str, expected: &[(&str, &str)]| {
         let got = assignments(controller, &limits);
         let got: Vec<(&str, &str)> = got.iter().map(|(file, value)| (*file, value.as_str())).collect();
@@ -49,8 +55,14 @@ fn version_2_hands_controllers_on_and_is_limited_and_read_by_its_own_files() {
         assert_eq!(std::fs::read_to_string(dir.path().join(group).join("cgroup.subtree_control")).unwrap(), "+pids", "{group}");
     }
     assert!(!dir.path().join("kubepods/burstable/pod1/cgroup.subtree_control").exists(), "processes live there");
-    let limits =
-        Limits { cpu_shares: Some(2), cpu_quota_us: Some(50_000), cpu_period_us: 100_000, memory_bytes: Some(1 << 20), pids: Some(10) };
+    let limits = Limits {
+        cpu_shares: Some(2),
+        cpu_quota_us: Some(50_000),
+        cpu_period_us: 100_000,
+        memory_bytes: Some(1 << 20),
+        pids: Some(10),
+        ..Limits::default()
+    };
     groups.set("/kubepods/burstable/pod1", &limits).unwrap();
     let file = |name: &str| std::fs::read_to_string(dir.path().join("kubepods/burstable/pod1").join(name)).unwrap();
     assert_eq!(

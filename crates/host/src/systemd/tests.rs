@@ -9,8 +9,16 @@ use zbus::{Connection, MessageStream};
 use super::logind::{Logind, Shutdown};
 use super::*;
 
-const LIMITS: Limits =
-    Limits { cpu_shares: Some(1024), cpu_quota_us: Some(12_345), cpu_period_us: 100_000, memory_bytes: Some(1 << 20), pids: Some(-1) };
+const LIMITS: Limits = Limits {
+    cpu_shares: Some(1024),
+    cpu_quota_us: Some(12_345),
+    cpu_period_us: 100_000,
+    memory_bytes: Some(1 << 20),
+    pids: Some(-1),
+    memory_min: None,
+    memory_low: None,
+    memory_high: None,
+};
 
 #[test]
 fn limits_become_unit_properties() {
