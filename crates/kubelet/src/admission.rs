@@ -215,8 +215,11 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let (key, effect) = (text(&toleration.key), text(&toleration.effect));
     let same_effect = effect.is_empty() || effect == taint.effect;
     let same_key = key.is_empty() || key == taint.key;
+    let numbers = || text(&taint.value).parse::<i64>().ok().zip(text(&toleration.value).parse::<i64>().ok());
     let same_value = match toleration.operator.as_deref() {
         Some("Exists") => true,
+        Some("Gt") => numbers().is_some_and(|(value, bound)| value > bound),
+        Some("Lt") => numbers().is_some_and(|(value, bound)| value < bound),
         _ => !key.is_empty() && text(&toleration.value) == text(&taint.value),
     };
     same_effect && same_key && same_value
@@ -238,7 +241,7 @@ mod tests {
         let node: Node = serde_json::from_value(json!({"metadata": {"name": "n", "labels": {"disk": "ssd"}},
             "spec": {"taints": [{"key": "k", "effect": "NoExecute"}]}}))
         .unwrap();
-        let protections = Protections { apparmor: false, unsafe_sysctls: &[] };
+        let protections = Protections { apparmor: false, unsafe_sysctls: &[], release: Default::default() };
         let tolerant = json!([{"operator": "Exists"}]);
         let running = pod(
             json!({"containers": [{"name": "a", "ports": [{"containerPort": 80, "hostPort": 80}], "resources": {"requests": {"cpu": "1500m"}}}]}),
@@ -276,5 +279,17 @@ mod tests {
         check("5", "1", Err(("Infeasible", "Node didn't have enough capacity: cpu, requested: 5000, capacity: 4000")));
         check("2", "2Ki", Err(("Infeasible", "Node didn't have enough capacity: memory, requested: 2048, capacity: 1024")));
         check("1", "513", Err(("Deferred", "Node didn't have enough resource: memory, requested: 513, used: 512, capacity: 1024")));
+    }
+
+    #[test]
+    fn tolerations_compare_numbers() {
+        let taint = Taint { key: "sla".into(), value: Some("950".into()), ..Taint::default() };
+        let matches = |(operator, value): (&str, &str)| {
+            tolerates(
+                &Toleration { key: Some("sla".into()), operator: Some(operator.into()), value: Some(value.into()), ..Default::default() },
+                &taint,
+            )
+        };
+        assert_eq!([("Gt", "900"), ("Gt", "950"), ("Lt", "1000"), ("Lt", "x")].map(matches), [true, false, true, false]);
     }
 }

@@ -1,6 +1,7 @@
 //! Where pods stand in the cgroup tree and what they may use: `kubepods`, its QoS tiers, one group per pod (pkg/kubelet/cm). Names and values are pure;
 //! `host` makes the groups.
 
+pub mod memory_qos;
 pub mod mounts;
 pub mod tiers;
 
@@ -9,11 +10,13 @@ use std::sync::Arc;
 
 use api::Quantity;
 use api::core::v1::Pod;
+use api::features::Gate;
 use host::cgroups::{Hierarchies, Limits, Usage, Version};
 use host::systemd::Systemd;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::Notify;
 
+use crate::context::Machine;
 use crate::metrics::{Metrics, Work};
 use crate::options::{ConfigError, CpuPolicy, Enforced, Settings, SwapBehavior};
 use crate::pod::resources::{self, Rules, qos};
@@ -67,7 +70,8 @@ struct Shared {
     root: Vec<String>,
     per_qos: bool,
     cpu_period_us: Option<i64>,
-    /// Guaranteed pods can have CPUs for themselves.
+    memory_qos: Option<memory_qos::MemoryQos>,
+    /// Pods with exclusive CPUs have no CPU quota.
     exclusive: bool,
     ends_whole: bool,
     swaps: bool,
@@ -92,13 +96,15 @@ impl Cgroups {
 
     fn within(settings: &Settings, driver: Driver, groups: Hierarchies, systemd: Systemd) -> Self {
         let shared = Shared {
+            memory_qos: settings.memory_qos.filter(|_| groups.version() == Version::V2),
             groups,
             systemd,
             driver,
             root: settings.config.cgroup_root.split('/').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
             per_qos: settings.config.cgroups_per_qos,
             cpu_period_us: settings.config.cpu_cfs_quota.then_some(settings.config.cpu_cfs_quota_period.as_micros() as i64),
-            exclusive: settings.config.cpu_manager_policy == CpuPolicy::Static,
+            exclusive: settings.config.cpu_manager_policy == CpuPolicy::Static
+                && settings.features.has(Gate::DisableCPUQuotaWithExclusiveCPUs),
             ends_whole: !settings.config.single_process_oom_kill,
             swaps: settings.config.memory_swap.swap_behavior == SwapBehavior::LimitedSwap,
             limits_pods: settings.config.enforce_node_allocatable.contains(&Enforced::Pods),
@@ -131,15 +137,16 @@ impl Cgroups {
         }
     }
 
-    /// `memory` and `swap`: the bytes that the node has.
-    pub fn rules(&self, memory: i64, swap: i64) -> Rules {
+    pub fn rules(&self, machine: &Machine) -> Rules {
         let unified = self.0.groups.version() == Version::V2;
         Rules {
-            memory_capacity: memory,
+            memory_capacity: machine.memory_bytes,
+            memory_allocatable: resources::units(machine.allocatable.get("memory")),
+            memory_qos: self.0.memory_qos,
             cpu_period_us: self.0.cpu_period_us,
             unified,
             ends_whole: self.0.ends_whole,
-            swap: self.0.groups.limits_swap(&self.node_root()).then_some(if self.0.swaps && unified { swap } else { 0 }),
+            swap: self.0.groups.limits_swap(&self.node_root()).then_some(if self.0.swaps && unified { machine.swap_bytes } else { 0 }),
         }
     }
 
@@ -156,7 +163,12 @@ impl Cgroups {
             cpu_period_us: self.0.cpu_period_us.unwrap_or(0),
             memory_bytes: memory.map(|milli| milli / 1000),
             pids: self.0.pod_pids,
+            ..self.memory_qos(pod)
         }
+    }
+
+    pub fn memory_qos(&self, pod: &Pod) -> Limits {
+        self.0.memory_qos.map(|rules| rules.of_pod(pod)).unwrap_or_default()
     }
 
     /// Makes the tiers. `limits`: CPU in thousandths and memory in bytes that all pods together may use.

@@ -278,8 +278,12 @@ fn referenced_by<'p>(reference: &api::core::v1::ResourceClaim, prepared: &'p [Pr
 /// For monitors of the node.
 pub fn told(context: &Context, pod: &Pod, container: &Container) -> Vec<DynamicResource> {
     let prepared = context.claims.prepared.lock().get(uid(pod)).cloned().unwrap_or_default();
+    dynamic_resources(container, &prepared)
+}
+
+fn dynamic_resources(container: &Container, prepared: &[Prepared]) -> Vec<DynamicResource> {
     let mut told: Vec<DynamicResource> = Vec::new();
-    for (claim, device) in used_by(container, &prepared) {
+    for (claim, device) in used_by(container, prepared) {
         let resource = ClaimResource {
             cdi_devices: device.cdi.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
             driver_name: device.driver.clone(),
@@ -345,6 +349,8 @@ mod tests {
         let check = |claims: Value, wanted: &[&str]| {
             let container = serde_json::from_value(json!({"name": "c", "resources": {"claims": claims}})).unwrap();
             assert_eq!(devices_of(&container, &prepared).iter().map(String::as_str).collect::<Vec<_>>(), wanted);
+            let reported = dynamic_resources(&container, &prepared).into_iter().flat_map(|claim| claim.claim_resources);
+            assert_eq!(reported.flat_map(|device| device.cdi_devices).map(|cdi| cdi.name).collect::<Vec<_>>(), wanted);
         };
         check(json!([{"name": "gpus"}]), &["x=0", "x=1"]);
         check(json!([{"name": "gpus", "request": "small"}]), &["x=1"]);

@@ -6,6 +6,8 @@ use std::sync::atomic::AtomicBool;
 
 use api::Quantity;
 use api::core::v1::{Node, ObjectReference, Pod, Service};
+use api::features::Gate;
+use api::release::{Change, Release};
 use client::{Client, EventType, Informer, Recorder};
 use parking_lot::{Mutex, RwLock};
 
@@ -51,6 +53,10 @@ pub struct Context {
     pub csi: Arc<Csi>,
     pub devices: Devices,
     pub cpus: Cpus,
+    pub memory: crate::memory::Memory,
+    pub topology: crate::topology::Topology,
+    pub traces: crate::traces::Traces,
+    pub sync_loop: crate::watchdog::Heartbeat,
     pub claims: Claims,
     pub services: Informer<Service>,
     pub node: Informer<Node>,
@@ -71,9 +77,21 @@ pub struct Context {
 }
 
 impl Context {
+    pub fn has(&self, gate: Gate) -> bool {
+        self.settings.features.has(gate)
+    }
+
+    pub fn includes(&self, change: Change) -> bool {
+        self.settings.features.includes(change)
+    }
+
+    pub fn release(&self) -> Release {
+        self.settings.features.release()
+    }
+
     pub fn rules(&self) -> pod::resources::Rules {
         let machine = self.machine.read();
-        self.cgroups.rules(machine.memory_bytes, machine.swap_bytes)
+        self.cgroups.rules(&machine)
     }
 
     /// Records an event about the pod, or about one of its containers by `field_path`.
@@ -90,12 +108,13 @@ impl Context {
         self.recorder.event(&reference, kind, reason, "", note);
     }
 
-    /// Records an event about this node. Upstream's kubelet uses the node's name as its uid here.
+    /// Records an event about this node. Where the UID is not used or not known yet, the name stands in for it.
     pub fn node_event(&self, kind: EventType, reason: &str, note: impl Into<String>) {
+        let node = self.node.get(None, &self.settings.node_name).filter(|_| self.includes(crate::changes::NODE_EVENTS_HAVE_THE_UID));
         let reference = ObjectReference {
             kind: Some("Node".into()),
             name: Some(self.settings.node_name.clone()),
-            uid: Some(self.settings.node_name.clone()),
+            uid: node.and_then(|node| node.metadata.uid.clone()).or_else(|| Some(self.settings.node_name.clone())),
             ..ObjectReference::default()
         };
         self.recorder.event(&reference, kind, reason, "", note);

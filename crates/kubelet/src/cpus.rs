@@ -3,12 +3,14 @@
 
 mod checkpoint;
 mod choose;
+mod wishes;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::core::v1::{Container, Pod};
+use api::features::Gate;
 use container_api::cri as pb;
 use host::cpus::{Cpu, CpuSet};
 use parking_lot::Mutex;
@@ -17,45 +19,16 @@ use tokio::sync::Notify;
 use crate::context::Context;
 use crate::options::{CpuPolicy, Settings};
 use crate::pod::resources::{limit, millis, qos, request};
-use crate::pod::{init_containers, is_sidecar, regular_containers, spec, uid};
+use crate::pod::{init_containers, pod_level, regular_containers, uid};
 use crate::pods::Workers;
 use crate::run_blocking;
+use crate::topology::Refusal;
+use crate::topology::hints::{Hint, Mask, Subject};
 use checkpoint::Given;
+pub use wishes::Wishes;
 
 const FILE: &str = "cpu_manager_state";
 const STATIC: &str = "static";
-
-/// Why a pod cannot have its CPUs: reason and message of its failure.
-pub type Refusal = (&'static str, String);
-
-/// `cpuManagerPolicyOptions`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
-    /// No two containers on one core.
-    pub full_cores: bool,
-    /// What is reserved is for the system alone, not for pods that share CPUs.
-    pub strict: bool,
-}
-
-impl Wishes {
-    pub fn read<'a>(policy: CpuPolicy, options: impl Iterator<Item = (&'a String, &'a String)>) -> Result<Self, String> {
-        let mut wishes = Self::default();
-        for (name, text) in options {
-            let wrong = |why: &str| format!("cpuManagerPolicyOptions (--cpu-manager-policy-options) {name:?}: {why}");
-            if policy == CpuPolicy::None {
-                return Err(wrong("the policy none has no options"));
-            }
-            let wanted = api::features::boolean(text).ok_or_else(|| wrong(&format!("bad value {text:?}: it must be true or false")))?;
-            match name.as_str() {
-                "full-pcpus-only" => wishes.full_cores = wanted,
-                "strict-cpu-reservation" => wishes.strict = wanted,
-                _ if !wanted => {}
-                _ => return Err(wrong("unsupported cpumanager option: there are full-pcpus-only and strict-cpu-reservation")),
-            }
-        }
-        Ok(wishes)
-    }
-}
 
 /// Who has which CPUs. Pure.
 #[derive(Clone, Debug)]
@@ -70,7 +43,7 @@ struct Pool {
 /// How many CPUs a container has for itself.
 fn exclusive(pod: &Pod, container: &Container) -> usize {
     let asked = millis(request(container, "cpu").or_else(|| limit(container, "cpu")));
-    let whole = qos(pod) == "Guaranteed" && spec(pod).resources.is_none() && asked % 1000 == 0;
+    let whole = qos(pod) == "Guaranteed" && !pod_level::is_set(pod) && asked % 1000 == 0;
     if whole { usize::try_from(asked / 1000).unwrap_or(0) } else { 0 }
 }
 
@@ -104,52 +77,9 @@ impl Pool {
         Ok(this)
     }
 
-    /// All that the pod's containers are to have, or nothing. Init containers that end leave theirs to those that come after them.
-    fn allocate(&mut self, pod: &Pod) -> Result<(), Refusal> {
-        let mut next = self.clone();
-        let mut passed_on = BTreeSet::new();
-        let init = init_containers(pod).iter().map(|container| (container, !is_sidecar(container)));
-        for (container, ends) in init.chain(regular_containers(pod).iter().map(|container| (container, false))) {
-            let count = exclusive(pod, container);
-            if count == 0 {
-                continue;
-            }
-            let taken = match next.given.get(uid(pod)).and_then(|sets| sets.get(&container.name)) {
-                Some(taken) => taken.0.clone(),
-                None => next.take(count, &passed_on)?,
-            };
-            next.shared.0.retain(|cpu| !taken.contains(cpu));
-            if ends {
-                passed_on.extend(taken.iter().copied());
-            } else {
-                passed_on.retain(|cpu| !taken.contains(cpu));
-            }
-            next.given.entry(uid(pod).to_owned()).or_default().insert(container.name.clone(), CpuSet(taken));
-        }
-        *self = next;
-        Ok(())
-    }
-
-    fn take(&self, count: usize, passed_on: &BTreeSet<usize>) -> Result<BTreeSet<usize>, Refusal> {
-        let mut free: BTreeSet<usize> = self.shared.0.difference(&self.reserved).chain(passed_on).copied().collect();
-        if self.wishes.full_cores {
-            let per_core = choose::per_core(&self.all);
-            let refused = |why: String| Err(("SMTAlignmentError", format!("SMT Alignment Error: {why}")));
-            if !count.is_multiple_of(per_core) {
-                return refused(format!("requested {count} cpus not multiple cpus per core = {per_core}"));
-            }
-            free = choose::on_free_cores(&self.all, &free);
-            if free.len() < count {
-                let available = free.len();
-                return refused(format!(
-                    "not enough free physical CPUs: available physical CPUs = {available}, requested CPUs = {count}, CPUs per core = {per_core}"
-                ));
-            }
-        }
-        choose::take(&self.all, &free, count).ok_or_else(|| {
-            let cause = format!("not enough cpus available to satisfy request: requested={count}, available={}", free.len());
-            ("UnexpectedAdmissionError", format!("Allocate failed due to {cause}, which is unexpected"))
-        })
+    fn insert(&mut self, pod_uid: &str, container: String, cpus: CpuSet) {
+        self.shared.0.retain(|cpu| !cpus.0.contains(cpu));
+        self.given.entry(pod_uid.to_owned()).or_default().insert(container, cpus);
     }
 
     fn release(&mut self, pod_uid: &str) -> bool {
@@ -163,6 +93,66 @@ impl Pool {
     fn of(&self, pod_uid: &str, container: &str) -> (CpuSet, bool) {
         let own = self.given.get(pod_uid).and_then(|sets| sets.get(container));
         (own.unwrap_or(&self.shared).clone(), own.is_some())
+    }
+}
+
+/// A copy of the pool, on which one pod's containers are placed.
+pub struct Draft {
+    pool: Pool,
+    /// Of init containers that have exited by the time the next container starts.
+    reusable: BTreeSet<usize>,
+}
+
+impl Draft {
+    fn free(&self) -> BTreeSet<usize> {
+        let free = self.pool.shared.0.difference(&self.pool.reserved).chain(&self.reusable).copied().collect();
+        if self.pool.wishes.full_cores { choose::on_free_cores(&self.pool.all, &free) } else { free }
+    }
+
+    /// The NUMA node of each of these CPUs.
+    fn nodes<T: FromIterator<usize>>(&self, cpus: &BTreeSet<usize>) -> T {
+        self.pool.all.iter().filter(|cpu| cpus.contains(&cpu.id)).map(|cpu| cpu.node).collect()
+    }
+
+    pub fn hints(&self, subject: Subject<'_>) -> Option<Vec<Hint>> {
+        let count = Some(subject.amount(|container| exclusive(subject.pod, container) as u64)).filter(|count| *count > 0)?;
+        let own = self.pool.given.get(uid(subject.pod)).into_iter().flatten().filter(|(name, _)| subject.includes(name));
+        let (all, free): (Vec<usize>, Vec<usize>) = (self.pool.all.iter().map(|cpu| cpu.node).collect(), self.nodes(&self.free()));
+        let fits = |cpus: &[usize], mask: Mask| cpus.iter().filter(|node| mask.has(**node)).count() as u64 >= count;
+        let reusable = self.nodes(&self.reusable);
+        Hint::fixed(self.nodes(&own.flat_map(|(_, set)| set.0.iter().copied()).collect()))
+            .or_else(|| Some(Hint::all(all.clone().into(), |mask| fits(&all, mask), |mask| mask.contains(reusable) && fits(&free, mask))))
+    }
+
+    pub fn assign(&mut self, pod: &Pod, container: &Container, passes_on: bool, nodes: Mask) -> Result<(), Refusal> {
+        let taken = match (self.pool.of(uid(pod), &container.name), exclusive(pod, container)) {
+            (_, 0) => return Ok(()),
+            ((own, true), _) => own.0,
+            (_, count) => self.take(count, nodes)?,
+        };
+        self.reusable = if passes_on { &self.reusable | &taken } else { &self.reusable - &taken };
+        self.pool.insert(uid(pod), container.name.clone(), CpuSet(taken));
+        Ok(())
+    }
+
+    /// As many as possible from `nodes`, and the rest from anywhere.
+    fn take(&self, count: usize, nodes: Mask) -> Result<BTreeSet<usize>, Refusal> {
+        let (Pool { all, wishes, .. }, free) = (&self.pool, self.free());
+        let (per_core, available) = (choose::per_core(all), free.len());
+        if wishes.full_cores && !count.is_multiple_of(per_core) {
+            return Err(Refusal::SmtAlignment(format!("requested {count} cpus not multiple cpus per core = {per_core}")));
+        }
+        if wishes.full_cores && available < count {
+            return Err(Refusal::SmtAlignment(format!(
+                "not enough free physical CPUs: available physical CPUs = {available}, requested CPUs = {count}, CPUs per core = {per_core}"
+            )));
+        }
+        let near: BTreeSet<usize> = all.iter().filter(|cpu| nodes.has(cpu.node) && free.contains(&cpu.id)).map(|cpu| cpu.id).collect();
+        let taken = choose::with_wishes(all, &near, count, *wishes)
+            .or_else(|| Some(&near | &choose::with_wishes(all, &(&free - &near), count - near.len(), *wishes)?));
+        taken.ok_or_else(|| {
+            Refusal::Allocation(format!("not enough cpus available to satisfy request: requested={count}, available={available}"))
+        })
     }
 }
 
@@ -186,6 +176,11 @@ impl Cpus {
             return checkpoint::load(&path, "none").map(|_| Self::default());
         }
         let all = host::cpus::topology().map_err(|error| format!("cannot determine the CPU topology: {error}"))?;
+        Self::with_topology(settings, all, reserved)
+    }
+
+    pub fn with_topology(settings: &Settings, all: Vec<Cpu>, reserved: i64) -> Result<Self, String> {
+        let path = settings.root_dir.join(FILE);
         let pool = Self::pool(settings, all, reserved, &path).map_err(|cause| format!("[cpumanager] {cause}"))?;
         checkpoint::save(&path, STATIC, &pool.shared, &pool.given).map_err(|error| format!("{}: {error}", path.display()))?;
         tracing::info!(reserved = %CpuSet(pool.reserved.clone()), shared = %pool.shared, "Guaranteed pods get exclusive CPUs");
@@ -207,6 +202,25 @@ impl Cpus {
             format!("{cause}, please drain this node and delete the CPU manager checkpoint file {path:?} before restarting Kubelet")
         };
         Pool::new(all, reserved, settings.cpu_wishes, checkpoint::load(path, STATIC)?).map_err(wrong)
+    }
+
+    /// Whether the pod needs exclusive CPUs and has none yet.
+    pub fn is_missing(&self, pod: &Pod) -> bool {
+        let Some(manager) = &self.0 else { return false };
+        let mut containers = init_containers(pod).iter().chain(regular_containers(pod));
+        containers.any(|container| exclusive(pod, container) > 0 && !manager.pool.lock().of(uid(pod), &container.name).1)
+    }
+
+    pub fn draft(&self, pod: &Pod) -> Option<Draft> {
+        self.0.as_ref().filter(|_| has_exclusive(pod)).map(|manager| Draft { pool: manager.pool.lock().clone(), reusable: BTreeSet::new() })
+    }
+
+    pub async fn commit(&self, pod_uid: &str, draft: Option<Draft>) -> std::io::Result<()> {
+        let (Some(manager), Some(mut draft)) = (&self.0, draft) else { return Ok(()) };
+        for (container, cpus) in draft.pool.given.remove(pod_uid).unwrap_or_default() {
+            manager.pool.lock().insert(pod_uid, container, cpus);
+        }
+        manager.save(true).await
     }
 
     /// For monitors: the CPUs that a container has for itself, or those that can be had.
@@ -251,26 +265,13 @@ impl Manager {
     }
 }
 
-/// Gives the pod its CPUs, unless it has them.
-pub async fn allocate(context: &Context, pod: &Pod) -> Result<(), Refusal> {
-    let Some(manager) = context.cpus.0.as_ref().filter(|_| has_exclusive(pod)) else { return Ok(()) };
-    let changed = {
-        let mut pool = manager.pool.lock();
-        let before = pool.shared.clone();
-        pool.allocate(pod)?;
-        pool.shared != before
-    };
-    let failed = |error: std::io::Error| ("UnexpectedAdmissionError", format!("Allocate failed due to {error}, which is unexpected"));
-    manager.save(changed).await.map_err(failed)
-}
-
 /// Puts the container on its CPUs.
 pub fn add(context: &Context, pod: &Pod, container: &str, config: &mut pb::ContainerConfig) {
     let Some(manager) = &context.cpus.0 else { return };
     let Some(resources) = config.linux.as_mut().and_then(|linux| linux.resources.as_mut()) else { return };
     let (cpus, is_alone) = manager.pool.lock().of(uid(pod), container);
     resources.cpuset_cpus = cpus.to_string();
-    if is_alone && resources.cpu_quota > 0 {
+    if is_alone && resources.cpu_quota > 0 && context.has(Gate::DisableCPUQuotaWithExclusiveCPUs) {
         // It has no more than its CPUs anyhow, and being counted costs time.
         resources.cpu_quota = -1;
     }
@@ -323,6 +324,18 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"uid": uid}, "spec": spec})).unwrap()
     }
 
+    impl Pool {
+        fn allocate(&mut self, pod: &Pod) -> Result<(), (&'static str, String)> {
+            let mut draft = Draft { pool: self.clone(), reusable: BTreeSet::new() };
+            for (index, container) in init_containers(pod).iter().chain(regular_containers(pod)).enumerate() {
+                let assigned = draft.assign(pod, container, index < init_containers(pod).len(), Mask::default());
+                assigned.map_err(|refusal| (refusal.reason(), refusal.to_string()))?;
+            }
+            *self = draft.pool;
+            Ok(())
+        }
+    }
+
     /// Four cores with two threads each, the first one reserved.
     fn pool(wishes: Wishes) -> Pool {
         Pool::new(choose::tests::machine(1, 4), BTreeSet::from([0, 4]), wishes, None).unwrap()
@@ -340,7 +353,6 @@ mod tests {
         let refused = pool.allocate(&pod("b", json!([]), json!(["1", "4"]))).unwrap_err();
         assert_eq!(refused.0, "UnexpectedAdmissionError");
         assert!(refused.1.contains("not enough cpus available to satisfy request: requested=4, available=3"), "{}", refused.1);
-        assert_eq!((&pool.shared, &pool.given), (&before.shared, &before.given), "a part of a pod keeps nothing");
         assert!(pool.release("a") && !pool.release("a"));
         assert_eq!(pool.shared.to_string(), "0-7");
     }
@@ -356,7 +368,7 @@ mod tests {
 
     #[test]
     fn whole_cores_and_strict_reservations() {
-        let mut pool = pool(Wishes { full_cores: true, strict: true });
+        let mut pool = pool(Wishes { full_cores: true, strict: true, ..Wishes::default() });
         assert_eq!(pool.shared.to_string(), "1-3,5-7");
         let refused = |pool: &mut Pool, cpus: &str| pool.allocate(&pod("a", json!([]), json!([cpus]))).unwrap_err();
         let (reason, message) = refused(&mut pool, "3");
@@ -380,18 +392,5 @@ mod tests {
         check("0-7", "1,5", "CPU 1 is given to a container and shared too");
         check("0,2-4,6", "1,5", "current set of available CPUs \"0-7\" doesn't match with CPUs in state \"0-6\"");
         check("1-7", "0", "not all reserved cpus: \"0,4\" are present in defaultCpuSet");
-    }
-
-    #[test]
-    fn options() {
-        let read = |policy: CpuPolicy, name: &str, text: &str| Wishes::read(policy, [(&name.to_owned(), &text.to_owned())].into_iter());
-        assert_eq!(read(CpuPolicy::Static, "full-pcpus-only", "true"), Ok(Wishes { full_cores: true, strict: false }));
-        for (policy, name, text) in [
-            (CpuPolicy::None, "full-pcpus-only", "true"),
-            (CpuPolicy::Static, "align-by-socket", "true"),
-            (CpuPolicy::Static, "full-pcpus-only", "yes"),
-        ] {
-            assert!(read(policy, name, text).is_err_and(|error| error.contains(name)), "{name}");
-        }
     }
 }

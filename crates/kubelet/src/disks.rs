@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::core::v1::Pod;
+use api::features::Gate;
 
 use crate::context::Context;
 use crate::pod::sandbox_config::log_directory;
@@ -51,6 +52,7 @@ pub struct Disks {
 impl Disks {
     /// Asks the runtime where it keeps images and layers, and looks how full it is there.
     pub async fn measure(context: &Context) -> Result<Self, String> {
+        let may_be_split = context.has(Gate::KubeletSeparateDiskGC);
         let places =
             context.cri.image_filesystems().await.map_err(|error| format!("cannot locate the runtime's image file system: {error}"))?;
         let root = context.settings.root_dir.clone();
@@ -58,7 +60,7 @@ impl Disks {
             let node = Disk::of(&root)?;
             let at = |place: Option<&PathBuf>| place.map_or(Ok(None), |path| Disk::of(path).map(Some));
             let images = at(places.images.first())?.unwrap_or(node);
-            Ok(Self { node, images, containers: at(places.containers.first())?.unwrap_or(images) })
+            Ok(Self { node, images, containers: at(places.containers.first().filter(|_| may_be_split))?.unwrap_or(images) })
         };
         run_blocking(look).await.map_err(|error| format!("a file system cannot be measured: {error}"))
     }

@@ -90,7 +90,7 @@ impl Manager {
 
     async fn signals(&self) -> BTreeMap<&'static str, Signal> {
         let mut out = BTreeMap::new();
-        let (total, available) = info::memory();
+        let (total, available) = info::memory_signal(&self.context.settings.features);
         out.insert("memory.available", Signal { available, capacity: total });
         match Disks::measure(&self.context).await {
             Ok(disks) => out.extend(disk_signals(&disks)),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use client::EventType;
 use container_api::cri as pb;
+use serve::traces::Kind;
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -35,8 +36,8 @@ pub async fn run(context: Arc<Context>, workers: Workers) {
     loop {
         tokio::select! {
             _ = logs.tick() => rotation::all(&context, &workers).await,
-            _ = containers.tick() => remove_dead(&context, &workers).await,
-            _ = image_ticks.tick() => image_tick(&context).await,
+            _ = containers.tick() => context.traces.root(Kind::Internal, "Containers/GarbageCollect").scope(remove_dead(&context, &workers)).await,
+            _ = image_ticks.tick() => context.traces.root(Kind::Internal, "Images/GarbageCollect").scope(image_tick(&context)).await,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use api::core::v1::{Node, Pod, Service};
+use api::features::Gate;
 use client::{Client, EventType, Informers, Recorder};
 use parking_lot::RwLock;
 use tokio::sync::{mpsc, watch};
@@ -17,6 +18,7 @@ use crate::csi::Csi;
 use crate::devices::Devices;
 use crate::eviction;
 use crate::image_access::{self, ImageAccess};
+use crate::memory::{Memory, MemoryError};
 use crate::node::{info, lease, report};
 use crate::objects::Objects;
 use crate::options::{ConfigError, Enforced, Options, Settings};
@@ -28,6 +30,8 @@ use crate::runtime::{Cri, CriError};
 use crate::server::{Listeners, Server};
 use crate::source::{file, url};
 use crate::status_manager::StatusManager;
+use crate::topology::{Topology, TopologyError};
+use crate::traces::Traces;
 use crate::volumes::tokens::Tokens;
 
 /// How long a runtime may take to serve after it has opened its socket.
@@ -40,6 +44,10 @@ pub enum KubeletError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Runtime(#[from] CriError),
+    #[error(transparent)]
+    Topology(#[from] TopologyError),
+    #[error(transparent)]
+    Memory(#[from] MemoryError),
     #[error("the kubelet must run as root")]
     NotRoot,
     #[error("running with swap on is not supported, please disable swap or set --fail-swap-on flag to false")]
@@ -115,6 +123,9 @@ impl Kubelet {
         let unreadable = |cause| KubeletError::State { root: settings.root_dir.display().to_string(), cause };
         let pod_uids = crate::files::pod_uids(&settings.root_dir).map_err(unreadable)?;
         let image_access = ImageAccess::load(&settings.root_dir).map_err(unreadable)?;
+        let topology = Topology::discover(&settings)?;
+        let memory = Memory::load(&settings, &topology.nodes)?;
+        let client = client::for_release(client, &settings.features);
         let informers = Informers::new(client.clone(), tasks.clone());
         let name = settings.node_name.clone();
         let pods = informers.selected::<Pod>(&format!("spec.nodeName={name}"), "");
@@ -123,6 +134,10 @@ impl Kubelet {
         let parallel = if settings.config.serialize_image_pulls { Some(1) } else { settings.config.max_parallel_image_pulls };
         Ok(Arc::new(Context {
             image_access,
+            topology,
+            memory,
+            traces: Traces::start(&settings, &tasks),
+            sync_loop: Default::default(),
             pleg: Pleg::new(cri.clone()),
             images: Images::new(parallel, (settings.config.registry_pull_qps, settings.config.registry_burst)),
             tokens: Tokens::new(objects.clone()),
@@ -130,7 +145,8 @@ impl Kubelet {
             csi: Csi::new(informers.of(), &node, &settings.root_dir),
             devices: Devices::load(&settings.root_dir, &pod_uids),
             claims: Claims::load(&settings.root_dir, &pod_uids),
-            services: informers.of::<Service>(),
+            // Headless Services define no environment variables.
+            services: informers.selected::<Service>("spec.clusterIP!=None", ""),
             statuses: StatusManager::new(client.clone(), pods.clone()),
             recorder: Recorder::new(client.clone(), "kubelet", name),
             machine: RwLock::new(machine),
@@ -156,8 +172,9 @@ impl Kubelet {
         &self.context.settings.node_name
     }
 
-    /// For a process that is nothing but a kubelet: says how soon the kernel ends it when memory runs out.
+    /// For a process that is nothing but a kubelet: says how soon the kernel ends it when memory runs out, and feeds systemd's watchdog.
     pub fn keep_alive(&self) {
+        crate::watchdog::start(&self.context);
         let score = self.context.settings.config.oom_score_adj;
         // Lowering it takes a right that not every container has.
         if let Err(error) = std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
@@ -210,14 +227,20 @@ impl Kubelet {
         tasks.spawn_restarting("pause-socket", move || crate::stop::pause::serve(paused.clone()));
         let offered = context.clone();
         tasks.spawn_restarting("device-plugins", move || crate::devices::run(offered.clone()));
-        let told = context.clone();
-        tasks.spawn_restarting("pod-resources", move || crate::devices::tell(told.clone()));
+        let shared = (context.clone(), self.workers.clone());
+        tasks.spawn_restarting("pod-resources", move || crate::devices::tell(shared.0.clone(), shared.1.clone()));
+        if context.has(Gate::PodsAPI) {
+            let shared = context.clone();
+            tasks.spawn_restarting("pods-api", move || crate::pods_api::run(shared.clone()));
+        }
         let finding = context.clone();
         tasks.spawn_restarting("plugin-registry", move || crate::registry::run(finding.clone()));
         let shared = context.clone();
         tasks.spawn_restarting("resource-slices", move || crate::claims::slices::run(shared.clone()));
-        let counting = context.clone();
-        tasks.spawn_restarting("csi-limits", move || crate::csi::driver::renew_limits(counting.clone()));
+        if context.has(Gate::MutableCSINodeAllocatableCount) {
+            let counting = context.clone();
+            tasks.spawn_restarting("csi-limits", move || crate::csi::driver::renew_limits(counting.clone()));
+        }
         if let Some(kubeconfig) = self.kubeconfig.filter(|_| context.settings.config.rotate_certificates) {
             let renewing = (context.clone(), kubeconfig);
             let renew = move || {

@@ -140,6 +140,7 @@ impl Objects {
             spec: Some(TokenRequestSpec {
                 audiences: Some(Some(audience.to_owned()).filter(|audience| !audience.is_empty()).into_iter().collect()),
                 expiration_seconds: Some(seconds),
+                attestations: None,
                 bound_object_ref: Some(BoundObjectReference {
                     api_version: Some("v1".into()),
                     kind: Some("Pod".into()),

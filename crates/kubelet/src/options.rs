@@ -4,6 +4,7 @@ mod config;
 mod fields;
 mod file;
 mod further;
+mod gates;
 mod given;
 mod protection;
 mod shape;
@@ -14,7 +15,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use api::core::v1::Taint;
-use api::features::Features;
+use api::features::{Features, Gate};
+use api::release::Release;
 use base::flags::Further;
 use base::logging::LogOptions;
 use host::cgroups::Hierarchies;
@@ -24,11 +26,12 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use config::Logging;
-pub use config::{CpuPolicy, Enforced, KubeletConfiguration, Mode, SwapBehavior};
+pub use config::{CpuPolicy, Enforced, KubeletConfiguration, MemoryPolicy, Mode, ReservationPolicy, SwapBehavior, TopologyPolicy};
 pub use given::Given;
 use shape::Shape;
 
 use crate::cgroups::Driver;
+use crate::cgroups::memory_qos::MemoryQos;
 use crate::cpus::Wishes;
 use crate::credentials::Plugins;
 use crate::eviction::thresholds::{self, Threshold};
@@ -38,12 +41,7 @@ use crate::probes::http::Target;
 use crate::server::images::ImageReceiver;
 use crate::shutdown::{self, Stage};
 use crate::source::url;
-
-const TOKENS_FOR_PLUGINS: &str = "KubeletServiceAccountTokenForCredentialProviders";
-const VOLUME_HEALTH: &str = "CSIVolumeHealth";
-const STATIC_POD_REFERENCES: &str = "PreventStaticPodAPIReferences";
-const STREAMS_NEED_CREATE: &str = "AuthorizePodWebsocketUpgradeCreatePermission";
-const VERIFY_PULLED_IMAGES: &str = "KubeletEnsureSecretPulledImages";
+use crate::topology;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -56,6 +54,11 @@ pub enum ConfigError {
 /// Upstream's flags (cmd/kubelet/app/options). An absent flag leaves the decision to `--config`, then to the default.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Options {
+    #[command(flatten)]
+    pub command_line: serve::CommandLine<Options>,
+    /// The Kubernetes version to behave as
+    #[arg(long, value_parser = Release::emulated, default_value_t)]
+    pub emulated_version: Release,
     /// Log verbosity: 0 to 3 info, 4 and 5 debug, 6 and above trace
     #[arg(short = 'v', long = "v")]
     pub verbosity: Option<u32>,
@@ -125,9 +128,10 @@ pub struct Settings {
     pub node_labels: BTreeMap<String, String>,
     /// Somebody else tells the node's addresses.
     pub in_cloud: bool,
-    pub monitors_volume_health: bool,
-    pub prevents_static_pod_references: bool,
-    pub streams_need_create: bool,
+    pub features: Features,
+    pub diagnostics: serve::Diagnostics,
+    pub topology: Option<topology::Policy>,
+    pub memory_qos: Option<MemoryQos>,
     pub image_verification: Verification,
     pub resolv_conf: PathBuf,
     pub tls_limits: pki::tls::Limits,
@@ -162,7 +166,8 @@ impl Options {
         self.further.check().map_err(ConfigError::Invalid)?;
         let mut files = self.defaults.clone();
         files.patch(file::read(self.config.as_deref(), self.config_dir.as_deref())?);
-        let effective = files.whole(&self.given);
+        let mut effective = files.whole(&self.given);
+        let features = gates::apply(self.emulated_version, &mut effective)?;
         let idle = given::check(&effective).map_err(ConfigError::Invalid)?;
         let ignored = self.further.ignored();
         let flags = further::IGNORED.iter().filter(|(name, ..)| ignored.contains(name)).map(|(name, _, why)| (*name, *why));
@@ -177,12 +182,11 @@ impl Options {
         if config.fail_cgroup_v1 {
             protection::cgroup_version(Path::new("/sys/fs/cgroup")).map_err(ConfigError::Invalid)?;
         }
-        self.settings(config, effective)
+        self.settings(config, effective, features)
     }
 
-    fn settings(&self, config: KubeletConfiguration, effective: Value) -> Result<Settings, ConfigError> {
+    fn settings(&self, config: KubeletConfiguration, effective: Value, features: Features) -> Result<Settings, ConfigError> {
         let invalid = |text: String| ConfigError::Invalid(text);
-        let features = features(&config)?;
         validation::check(&config, &features).map_err(invalid)?;
         let hostname = hostname();
         let root_dir = self.root_dir.clone().unwrap_or_else(|| "/var/lib/kubelet".into());
@@ -200,9 +204,9 @@ impl Options {
             cert_dir: self.cert_dir.clone().unwrap_or_else(|| root_dir.join("pki")),
             root_dir,
             node_labels: labels(&self.node_labels)?,
-            monitors_volume_health: features.has(VOLUME_HEALTH),
-            prevents_static_pod_references: features.has(STATIC_POD_REFERENCES),
-            streams_need_create: features.has(STREAMS_NEED_CREATE),
+            diagnostics: serve::Diagnostics::new("kubelet", features.clone(), self.command_line.flags()),
+            topology: topology::Policy::read(&config, &features).map_err(|error| invalid(error.to_string()))?,
+            memory_qos: MemoryQos::read(&config, &features),
             image_verification: image_verification(&config, &features)?,
             in_cloud: provider == "external",
             resolv_conf: config.resolv_conf.clone().unwrap_or_else(crate::pod::resolver::default_file),
@@ -211,7 +215,7 @@ impl Options {
             cgroup_driver: driver.map(|name| Driver::parse(name).ok_or_else(|| unknown(name))).transpose()?,
             eviction: thresholds::read(&config).map_err(invalid)?,
             shutdown: shutdown::stages(&config),
-            cpu_wishes: Wishes::read(config.cpu_manager_policy, config.cpu_manager_policy_options.iter()).map_err(invalid)?,
+            cpu_wishes: Wishes::read(config.cpu_manager_policy, config.cpu_manager_policy_options.iter(), &features).map_err(invalid)?,
             reserved_cpus: validation::reserved_cpus(&config).map_err(invalid)?,
             credentials: self.credentials(&features).map_err(invalid)?,
             image_receiver: self.image_receiver.clone(),
@@ -219,33 +223,21 @@ impl Options {
             static_pod_url: url::target(&config.static_pod_url, &config.static_pod_url_header).map_err(invalid)?,
             config,
             effective,
+            features,
         })
     }
 
     fn credentials(&self, features: &Features) -> Result<Plugins, String> {
         let given = |path: &Option<PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
         let (config, folder) = (given(&self.image_credential_provider_config), given(&self.image_credential_provider_bin_dir));
-        Plugins::load(config.as_deref(), folder.as_deref(), features.has(TOKENS_FOR_PLUGINS))
+        Plugins::load(config.as_deref(), folder.as_deref(), features.has(Gate::KubeletServiceAccountTokenForCredentialProviders))
     }
 }
 
 fn image_verification(config: &KubeletConfiguration, features: &Features) -> Result<Verification, ConfigError> {
     let policy = Verification::new(&config.image_pull_credentials_verification_policy, &config.preloaded_images_verification_allowlist);
     let policy = policy.map_err(|error| ConfigError::Invalid(error.to_string()))?;
-    Ok(if features.has(VERIFY_PULLED_IMAGES) { policy } else { Verification::Never })
-}
-
-/// Refuses unknown feature gates, and names those that change nothing.
-fn features(config: &KubeletConfiguration) -> Result<Features, ConfigError> {
-    let given: Vec<String> = config.feature_gates.iter().map(|(name, is_on)| format!("{name}={is_on}")).collect();
-    let features = Features::parse(&given).map_err(|cause| ConfigError::Invalid(format!("featureGates: {cause}")))?;
-    let own = [TOKENS_FOR_PLUGINS, VOLUME_HEALTH, STATIC_POD_REFERENCES, STREAMS_NEED_CREATE, VERIFY_PULLED_IMAGES];
-    let acting: Vec<&str> = validation::GATES.iter().copied().chain(own).collect();
-    let idle = features.idle(&acting);
-    if !idle.is_empty() {
-        tracing::info!(features = idle.join(","), "these feature gates have no effect on the kubelet");
-    }
-    Ok(features)
+    Ok(if features.has(Gate::KubeletEnsureSecretPulledImages) { policy } else { Verification::Never })
 }
 
 /// Of a flag that no field stands for.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::Quantity;
 use api::core::v1::Pod;
+use api::features::Gate;
 use client::Delta;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -17,7 +18,7 @@ use crate::pod::resize::Resize;
 use crate::pod::resources::is_critical;
 use crate::pod::status::Verdict;
 use crate::pod::worker::{Shared, resume_termination, supervise};
-use crate::pod::{self, is_mirror, uid};
+use crate::pod::{self, gated, is_mirror, uid};
 use crate::preemption;
 use crate::resizes;
 use crate::run_blocking;
@@ -110,6 +111,7 @@ impl Pods {
                 Some((source, list)) = manifests.recv() => Change::Manifests(source, list),
                 _ = ticks.tick() => Change::Tick,
             };
+            self.context.sync_loop.beat();
             match change {
                 Change::Api(delta) => self.on_api(*delta).await,
                 Change::Runtime(uid) => {
@@ -164,9 +166,10 @@ impl Pods {
         if is_mirror(&pod) {
             return self.check_mirror(&pod);
         }
+        let effective = gated::effective(&pod, &self.context.settings.features);
         if let Some(shared) = self.workers.get(uid(&pod)) {
             self.context.statuses.reconcile(&pod);
-            shared.update(pod);
+            shared.update(effective);
             if shared.desired().asked.is_some() {
                 resizes::settle(&self.context, &self.workers);
             }
@@ -180,7 +183,7 @@ impl Pods {
         }
         let path = crate::paths::resize(&self.context.settings.root_dir, uid(&pod));
         let earlier = if new { None } else { run_blocking(move || Resize::load(&path)).await };
-        let shared = Shared::resumed(pod.clone(), false, earlier.unwrap_or_else(|| Resize::new(&pod)));
+        let shared = Shared::resumed(effective, false, earlier.unwrap_or_else(|| Resize::new(&pod)));
         if new {
             match admitted {
                 Ok(_) => self.name_ignored_fields(&pod),
@@ -206,11 +209,16 @@ impl Pods {
         if self.context.going_down.load(Ordering::Acquire) {
             return Err(Verdict::new("NodeShutdown", "Pod was rejected as the node is shutting down."));
         }
+        gated::admit(pod, &self.context.settings.features)?;
         let active = self.workers.active(&self.context.statuses);
         let others: Vec<&Pod> = active.iter().map(|other| &**other).filter(|other| uid(other) != uid(pod)).collect();
         let node = self.context.node.get(None, &self.context.settings.node_name);
         let machine = self.context.machine.read().clone();
-        let protections = Protections { apparmor: machine.apparmor, unsafe_sysctls: &self.context.settings.config.allowed_unsafe_sysctls };
+        let protections = Protections {
+            apparmor: machine.apparmor,
+            unsafe_sysctls: &self.context.settings.config.allowed_unsafe_sysctls,
+            release: self.context.release(),
+        };
         let allocatable = crate::node::patch::allocatable(machine.allocatable, node.as_ref().and_then(|node| node.status.as_ref()));
         match admission::admit(pod, &others, node.as_deref(), &allocatable, &protections) {
             Err(verdict) if verdict.reason.starts_with(admission::NO_ROOM) && is_critical(pod) => {
@@ -272,7 +280,7 @@ impl Pods {
     }
 
     fn admits_static(&self, pod: &Pod) -> bool {
-        let Some(resource) = references::find(pod).filter(|_| self.context.settings.prevents_static_pod_references) else { return true };
+        let Some(resource) = references::find(pod).filter(|_| self.context.has(Gate::PreventStaticPodAPIReferences)) else { return true };
         let note = format!("cannot run static pod {}/{}: static pods may not reference {resource}", pod::namespace(pod), pod::name(pod));
         tracing::error!("{note}");
         self.context.node_event(client::EventType::Warning, "InvalidStaticPod", note);
@@ -295,7 +303,7 @@ impl Pods {
             shared.remove();
         }
         for (_, pod) in fresh.into_iter().filter(|(uid, _)| self.workers.get(uid).is_none()) {
-            self.spawn(Shared::new(pod, false));
+            self.spawn(Shared::new(gated::effective(&pod, &self.context.settings.features), false));
         }
     }
 
@@ -344,6 +352,7 @@ impl Pods {
         }
         // Those that are being cleaned up have a worker by now.
         self.context.cpus.keep_only(is_here).await;
+        self.context.memory.keep_only(is_here).await;
     }
 }
 

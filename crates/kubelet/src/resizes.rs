@@ -10,9 +10,9 @@ use crate::admission;
 use crate::context::Context;
 use crate::options::CpuPolicy;
 use crate::pod::resize::{Cause, note};
-use crate::pod::resources::{pod_request_milli, qos};
+use crate::pod::resources::{pod_request_milli, qos, request, units};
 use crate::pod::worker::Shared;
-use crate::pod::{api_status, is_mirror, spec, uid};
+use crate::pod::{api_status, gated, init_containers, is_mirror, regular_containers, spec, uid};
 use crate::pods::Workers;
 
 /// Looks at every pod that asks for another size than it has. Each one that is granted changes the room for the next.
@@ -35,9 +35,7 @@ pub fn settle(context: &Context, workers: &Workers) {
         let others: Vec<&Pod> = active.iter().map(|other| &**other).filter(|other| uid(other) != uid(&asked)).collect();
         let allocatable = context.machine.read().allocatable.clone();
         let generation = asked.metadata.generation;
-        let stays = context.settings.config.cpu_manager_policy == CpuPolicy::Static && qos(&asked) == "Guaranteed";
-        let why = "Resize is infeasible for Guaranteed Pods alongside CPU Manager static policy";
-        match if stays { Err(("Infeasible", why.into())) } else { admission::resize(&asked, &others, &allocatable) } {
+        match feasible(context, &shared.pod(), &asked).and_then(|()| admission::resize(&asked, &others, &allocatable)) {
             Ok(()) => {
                 context.event(
                     &asked,
@@ -56,6 +54,20 @@ pub fn settle(context: &Context, workers: &Workers) {
             }
         }
     }
+}
+
+fn feasible(context: &Context, pod: &Pod, asked: &Pod) -> Result<(), (&'static str, String)> {
+    let memory = |pod| init_containers(pod).iter().chain(regular_containers(pod)).map(|container| units(request(container, "memory")));
+    let cause = if let Some(gate) = gated::missing_for_resize(pod, asked, &context.settings.features) {
+        format!("{gate} is disabled")
+    } else if context.settings.config.cpu_manager_policy == CpuPolicy::Static && qos(asked) == "Guaranteed" {
+        "Resize is infeasible for Guaranteed Pods alongside CPU Manager static policy".into()
+    } else if context.memory.pins(pod) && memory(pod).ne(memory(asked)) {
+        "Resize is infeasible for Guaranteed Pods alongside Memory Manager static policy".into()
+    } else {
+        return Ok(());
+    };
+    Err(("Infeasible", cause))
 }
 
 /// After a restart, running pods get their workers one by one. Until all have one, the node looks emptier than it is.

@@ -9,7 +9,9 @@ use codec::text::{comma, write_name, write_text};
 use codec::{Fields, View};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use parking_lot::Mutex;
+use plugins::pods::EventType;
 use serde_json::value::RawValue;
+use tokio::sync::broadcast;
 
 use crate::locks::NamedLocks;
 use crate::objects::has_reason;
@@ -18,14 +20,27 @@ use crate::pod::{self, status::is_own};
 /// How many patches are under way at once.
 const WORKERS: usize = 8;
 
+/// A watcher that falls further behind is disconnected.
+const WATCH_BUFFER: usize = 512;
+
+/// A pod with its newest status, and what happened to it.
+pub type PodEvent = (EventType, Arc<Pod>);
+
 struct Entry {
     pod: Arc<Pod>,
     status: PodStatus,
     sent: Option<PodStatus>,
 }
 
+impl Entry {
+    fn current(&self) -> Arc<Pod> {
+        Arc::new(Pod { metadata: self.pod.metadata.clone(), spec: self.pod.spec.clone(), status: Some(self.status.clone()) })
+    }
+}
+
 #[derive(Clone)]
 pub struct StatusManager {
+    events: broadcast::Sender<PodEvent>,
     client: Client,
     pods: Informer<Pod>,
     entries: Arc<Mutex<HashMap<String, Entry>>>,
@@ -36,7 +51,14 @@ pub struct StatusManager {
 
 impl StatusManager {
     pub fn new(client: Client, pods: Informer<Pod>) -> Self {
-        Self { client, pods, entries: Arc::default(), queue: Arc::new(WorkQueue::new()), writing: Arc::default() }
+        Self {
+            events: broadcast::Sender::new(WATCH_BUFFER),
+            client,
+            pods,
+            entries: Arc::default(),
+            queue: Arc::new(WorkQueue::new()),
+            writing: Arc::default(),
+        }
     }
 
     pub fn start(&self, tasks: &base::Tasks) {
@@ -66,13 +88,17 @@ impl StatusManager {
             let mut entries = self.entries.lock();
             match entries.get_mut(&uid) {
                 Some(entry) => {
+                    let is_modified = self.events.receiver_count() > 0 && (entry.status != status || entry.pod != *pod);
                     entry.pod = pod.clone();
                     let changed = entry.sent.as_ref() != Some(&status);
                     entry.status = status;
+                    if is_modified {
+                        self.announce(EventType::Modified, entry);
+                    }
                     changed
                 }
                 None => {
-                    entries.insert(uid.clone(), Entry { pod: pod.clone(), status, sent: None });
+                    self.announce(EventType::Added, entries.entry(uid.clone()).or_insert(Entry { pod: pod.clone(), status, sent: None }));
                     true
                 }
             }
@@ -95,7 +121,29 @@ impl StatusManager {
     }
 
     pub fn forget(&self, uid: &str) {
-        self.entries.lock().remove(uid);
+        if let Some(entry) = self.entries.lock().remove(uid) {
+            self.announce(EventType::Deleted, &entry);
+        }
+    }
+
+    /// Called with the entries locked, so that `watch` neither misses nor repeats a change.
+    fn announce(&self, kind: EventType, entry: &Entry) {
+        if self.events.receiver_count() > 0 {
+            drop(self.events.send((kind, entry.current())));
+        }
+    }
+
+    /// The pod with the status last decided on.
+    pub fn pod(&self, uid: &str) -> Option<Arc<Pod>> {
+        self.entries.lock().get(uid).map(Entry::current)
+    }
+
+    /// All pods in the order of their UIDs, and the changes from then on.
+    pub fn watch(&self) -> (Vec<Arc<Pod>>, broadcast::Receiver<PodEvent>) {
+        let entries = self.entries.lock();
+        let mut pods: Vec<_> = entries.values().map(Entry::current).collect();
+        pods.sort_by(|one, other| pod::uid(one).cmp(pod::uid(other)));
+        (pods, self.events.subscribe())
     }
 
     /// Somebody else changed the pod: writes again where its status is not what it should be.

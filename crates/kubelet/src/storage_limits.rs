@@ -15,7 +15,7 @@ use crate::disks::size_of;
 use crate::pod::resources::{is_critical, limit, sum, units};
 use crate::pod::status::Verdict;
 use crate::pod::worker::Shared;
-use crate::pod::{init_containers, regular_containers, sandbox_config, spec, uid};
+use crate::pod::{init_containers, is_sidecar, regular_containers, sandbox_config, spec, uid};
 use crate::pods::Workers;
 use crate::runtime::{ContainerRecord, RuntimePod, labels};
 use crate::{paths, run_blocking};
@@ -37,6 +37,7 @@ struct Usage {
 pub async fn run(context: Arc<Context>, workers: Workers) {
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let with_sidecars = context.includes(crate::changes::SIDECARS_HAVE_STORAGE_LIMITS);
     loop {
         ticks.tick().await;
         let limited = |shared: &Arc<Shared>| shared.runtime().has_running() && has_limits(&shared.pod());
@@ -48,7 +49,7 @@ pub async fn run(context: Arc<Context>, workers: Workers) {
         for shared in pods {
             let pod = shared.pod();
             let usage = measure(&context, &pod, &shared.runtime(), &written).await;
-            let Some((signal, message)) = exceeded(&pod, &usage) else { continue };
+            let Some((signal, message)) = exceeded(&pod, &usage, with_sidecars) else { continue };
             // One that is slow to end is found again.
             if shared.desired().verdict.is_none() {
                 context.cri.meters.evicted(signal);
@@ -70,7 +71,7 @@ fn disk_volumes(pod: &Pod) -> impl Iterator<Item = (&str, Option<&Quantity>)> {
 
 /// The node cannot do without a critical pod, and a static one would never come back.
 fn has_limits(pod: &Pod) -> bool {
-    !is_critical(pod) && (disk_volumes(pod).any(|(_, size)| size.is_some()) || pod_limit(pod) > 0)
+    !is_critical(pod) && (disk_volumes(pod).any(|(_, size)| size.is_some()) || sum(pod, |container| units(limit(container, RESOURCE))) > 0)
 }
 
 /// In bytes; 0 is none. Unlike with memory, a container without a limit does not lift the pod's. That of an init container alone makes none.
@@ -117,7 +118,7 @@ async fn measure(context: &Context, pod: &Pod, runtime: &RuntimePod, written: &H
 }
 
 /// Why the pod must go, in upstream's words: the signal for `kubelet_evictions`, and the message.
-fn exceeded(pod: &Pod, usage: &Usage) -> Option<(&'static str, String)> {
+fn exceeded(pod: &Pod, usage: &Usage, with_sidecars: bool) -> Option<(&'static str, String)> {
     let over =
         |used: Option<&u64>, limit: &Quantity| used.is_some_and(|used| i64::try_from(*used).unwrap_or(i64::MAX) > units(Some(limit)));
     for (name, size) in disk_volumes(pod) {
@@ -125,7 +126,8 @@ fn exceeded(pod: &Pod, usage: &Usage) -> Option<(&'static str, String)> {
             return Some(("emptydirfs.limit", format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", size.0)));
         }
     }
-    let limits = regular_containers(pod).iter().filter_map(|container| Some((container, limit(container, RESOURCE)?)));
+    let sidecars = init_containers(pod).iter().filter(|container| with_sidecars && is_sidecar(container));
+    let limits = sidecars.chain(regular_containers(pod)).filter_map(|container| Some((container, limit(container, RESOURCE)?)));
     let whole = pod_limit(pod);
     let used = usage.containers.values().chain(usage.volumes.values()).sum::<u64>() + usage.mounted_files;
     if whole > 0 && i64::try_from(used).unwrap_or(i64::MAX) > whole {
@@ -164,7 +166,7 @@ mod tests {
                 volumes: HashMap::from([("v".to_owned(), used[2])]),
                 mounted_files: 0,
             };
-            assert_eq!(exceeded(&pod, &usage).map(|(_, message)| message).as_deref(), wanted, "{volumes} {limits:?} {used:?}");
+            assert_eq!(exceeded(&pod, &usage, true).map(|(_, message)| message).as_deref(), wanted, "{volumes} {limits:?} {used:?}");
         };
         let small = json!([{"name": "v", "emptyDir": {"sizeLimit": "1Ki"}}]);
         check(json!([]), [None, None], [9000, 9000, 0], None);
@@ -199,7 +201,7 @@ mod tests {
                 "containers": [{"name": "a", "resources": size("1Ki")}]});
             let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
             let goes =
-                |used: u64| exceeded(&pod, &Usage { volumes: HashMap::from([("v".to_owned(), used)]), ..Usage::default() }).is_some();
+                |used: u64| exceeded(&pod, &Usage { volumes: HashMap::from([("v".to_owned(), used)]), ..Usage::default() }, true).is_some();
             assert_eq!([goes(most), goes(most + 1)], [false, true], "{policy:?}");
         }
     }
@@ -208,6 +210,14 @@ mod tests {
     fn the_limit_of_an_init_container_alone_is_not_the_pods() {
         let spec = json!({"initContainers": [{"name": "i", "resources": {"limits": {RESOURCE: "1Ki"}}}], "containers": [{"name": "a"}]});
         let usage = Usage { containers: HashMap::from([("a".to_owned(), 9000)]), ..Usage::default() };
-        assert!(exceeded(&serde_json::from_value(json!({"spec": spec})).unwrap(), &usage).is_none());
+        assert!(exceeded(&serde_json::from_value(json!({"spec": spec})).unwrap(), &usage, true).is_none());
+    }
+
+    #[test]
+    fn a_sidecar_is_held_to_its_own_limit() {
+        let sidecar = json!({"name": "s", "restartPolicy": "Always", "resources": {"limits": {RESOURCE: "1Ki"}}});
+        let pod = serde_json::from_value(json!({"spec": {"initContainers": [sidecar], "containers": [{"name": "a"}]}})).unwrap();
+        let usage = Usage { containers: HashMap::from([("s".to_owned(), 9000)]), ..Usage::default() };
+        assert!(has_limits(&pod) && exceeded(&pod, &usage, true).is_some() && exceeded(&pod, &usage, false).is_none());
     }
 }

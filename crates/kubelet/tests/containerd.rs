@@ -1,6 +1,7 @@
 //! Pods on a real containerd, with a stand-in for the API server. Needs root, containerd, runc and busybox.
 #![allow(clippy::unwrap_used)]
 
+mod releases;
 mod support;
 
 use serde_json::{Value, json};

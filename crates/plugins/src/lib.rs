@@ -38,4 +38,10 @@ pub mod podresources {
     tonic::include_proto!("v1");
 }
 
+/// The pods of a node (k8s.io/kubelet/pkg/apis/pods/v1alpha1).
+#[allow(clippy::all, missing_docs, reason = "generated code")]
+pub mod pods {
+    tonic::include_proto!("pods/v1alpha1");
+}
+
 pub mod volumes;

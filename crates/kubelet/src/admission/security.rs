@@ -2,8 +2,10 @@
 //! (pkg/kubelet/sysctl, pkg/security/apparmor, pkg/kubelet/lifecycle/predicate.go).
 
 use api::core::v1::{Node, Pod};
+use api::release::Release;
 
 use super::rejected;
+use crate::changes::MORE_SAFE_SYSCTLS;
 use crate::pod::security::apparmor_profile;
 use crate::pod::status::Verdict;
 use crate::pod::{init_containers, regular_containers, spec};
@@ -13,10 +15,11 @@ pub struct Protections<'a> {
     pub apparmor: bool,
     /// `allowedUnsafeSysctls`: names, or beginnings of names with a `*`.
     pub unsafe_sysctls: &'a [String],
+    pub release: Release,
 }
 
 pub fn check(pod: &Pod, node: Option<&Node>, protections: &Protections<'_>) -> Result<(), Verdict> {
-    sysctls(pod, protections.unsafe_sysctls)?;
+    sysctls(pod, protections.unsafe_sysctls, protections.release)?;
     if wants_apparmor(pod) && !protections.apparmor {
         return Err(rejected("AppArmor".into(), "Cannot enforce AppArmor: AppArmor is not enabled on the host".into()));
     }
@@ -29,13 +32,14 @@ pub fn check(pod: &Pod, node: Option<&Node>, protections: &Protections<'_>) -> R
     Ok(())
 }
 
-fn sysctls(pod: &Pod, allowed: &[String]) -> Result<(), Verdict> {
+fn sysctls(pod: &Pod, allowed: &[String], release: Release) -> Result<(), Verdict> {
+    let safe = if release.includes(MORE_SAFE_SYSCTLS) { &api::sysctls::SAFE[..] } else { &api::sysctls::SAFE[..12] };
     let spec = spec(pod);
     let forbidden = |cause: String| Err(rejected("SysctlForbidden".into(), format!("forbidden sysctl: {cause}")));
     for sysctl in spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten()) {
         let name = sysctl.name.replace('/', ".");
         let is_allowed = |pattern: &String| pattern.strip_suffix('*').map_or(*pattern == name, |start| name.starts_with(start));
-        if !api::sysctls::SAFE.contains(&name.as_str()) && !allowed.iter().any(is_allowed) {
+        if !safe.contains(&name.as_str()) && !allowed.iter().any(is_allowed) {
             return forbidden(format!("{name:?} not allowlisted"));
         }
         let (shared, namespace) = match name.starts_with("net.") {
@@ -66,7 +70,7 @@ mod tests {
             spec["containers"] = json!([{"name": "a"}]);
             let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
             let node = serde_json::from_value(json!({"status": {"features": {"supplementalGroupsPolicy": strict_groups}}})).unwrap();
-            let got = super::check(&pod, Some(&node), &Protections { apparmor, unsafe_sysctls: &allowed });
+            let got = super::check(&pod, Some(&node), &Protections { apparmor, unsafe_sysctls: &allowed, release: Release::DEFAULT });
             assert_eq!(got.err().map(|verdict| verdict.message).as_deref(), wanted, "{spec}");
         };
         let sysctl = |name: &str| json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
@@ -86,5 +90,12 @@ mod tests {
         let strict = json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}});
         check(strict.clone(), Some(true), false, None);
         check(strict, None, false, Some("SupplementalGroupsPolicy=Strict is not supported in this node"));
+    }
+
+    #[test]
+    fn safe_sysctls_follow_the_release() {
+        let context = json!({"sysctls": [{"name": "net.ipv4.tcp_notsent_lowat", "value": "1"}]});
+        let pod = serde_json::from_value(json!({"spec": {"containers": [], "securityContext": context}})).unwrap();
+        assert_eq!([36, 37].map(|minor| sysctls(&pod, &[], Release::of(minor)).is_ok()), [false, true]);
     }
 }

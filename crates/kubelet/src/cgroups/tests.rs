@@ -99,3 +99,45 @@ async fn reserved_groups_have_their_bounds() {
     let error = cgroups.keep_reserved(&settings("/others", "kube-reserved")).await.unwrap_err().to_string();
     assert!(error.contains("kubeReservedCgroup \"/others\": there is no such cgroup"), "{error}");
 }
+
+#[tokio::test]
+async fn memory_qos_follows_the_release_and_the_settings() {
+    let burstable = json!({"requests": {"memory": "100"}, "limits": {"memory": "200"}});
+    let mut pod_level = pod("4", json!({}));
+    Arc::make_mut(&mut pod_level).spec.as_mut().unwrap().resources = serde_json::from_value(burstable.clone()).unwrap();
+    let size = json!({"cpu": "1", "memory": "30"});
+    let pods = [pod("1", burstable), pod("2", json!({"requests": size, "limits": size})), pod("3", json!({})), pod_level];
+    let (on, tiered) = (
+        json!({"featureGates": {"MemoryQoS": true}}),
+        json!({"memoryThrottlingFactor": 0.5, "memoryReservationPolicy": "TieredReservation"}),
+    );
+    // min/low/high of each pod's container, and of the last pod, the burstable tier and kubepods.
+    for (minor, config, containers, groups) in [
+        (35, &on, "100/0/190 30/0/max 0/0/max 0/0/max", "100/0/max 200/0/ 230/0/"),
+        (36, &tiered, "// // // //", "// // //"),
+        (36, &on, "0/0/190 0/0/max 0/0/max 0/0/max", "0/0/max 0/0/ 0/0/"),
+        (37, &on, "0/0/max 0/0/max 0/0/max 0/0/max", "0/0/max 0/0/ 0/0/"),
+        (37, &tiered, "0/100/150 30/0/max 0/0/500 0/0/max", "0/100/150 0/200/ 230/200/"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        for group in ["", "kubepods", "kubepods/burstable"].map(|group| dir.path().join(group)) {
+            std::fs::create_dir_all(&group).unwrap();
+            std::fs::write(group.join("cgroup.controllers"), "memory").unwrap();
+        }
+        let options =
+            Options { given: Given::of(config).unwrap(), emulated_version: api::release::Release::of(minor), ..Options::default() };
+        let cgroups =
+            Cgroups::within(&options.resolve().unwrap(), Driver::Cgroupfs, Hierarchies::at(dir.path()), Systemd::at("/nonexistent"));
+        cgroups.ensure_pod(&pods[3]).await.unwrap();
+        cgroups.weigh(&pods).await.unwrap();
+        let rules = cgroups.rules(&Machine { allocatable: [("memory".into(), Quantity("1000".into()))].into(), ..Machine::default() });
+        let files = ["memory.min", "memory.low", "memory.high"];
+        let of_container = |pod: &Arc<Pod>| {
+            let mut unified = resources::to_cri(pod, &crate::pod::regular_containers(pod)[0], &rules).unified;
+            files.map(|file| unified.remove(file).unwrap_or_default()).join("/")
+        };
+        let of_group = |group| files.map(|file| std::fs::read_to_string(dir.path().join(group).join(file)).unwrap_or_default()).join("/");
+        assert_eq!(pods.each_ref().map(of_container).join(" "), containers, "1.{minor} {config}");
+        assert_eq!(["kubepods/burstable/pod4", "kubepods/burstable", "kubepods"].map(of_group).join(" "), groups, "1.{minor} {config}");
+    }
+}

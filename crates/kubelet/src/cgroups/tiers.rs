@@ -34,7 +34,11 @@ impl Cgroups {
             return Ok(());
         }
         let asked: i64 = active.iter().filter(|pod| qos(pod) == "Burstable").map(|pod| pod_request_milli(pod, "cpu")).sum();
-        let limits = Limits { cpu_shares: Some(cpu_shares(asked)), ..Limits::default() };
+        let (all, burstable) = self.0.memory_qos.map(|rules| rules.of_tiers(active)).unzip();
+        if let Some(all) = all {
+            self.limit(self.node_root(), all).await?;
+        }
+        let limits = Limits { cpu_shares: Some(cpu_shares(asked)), ..burstable.unwrap_or_default() };
         self.limit(self.path(&["kubepods", "burstable"]), limits).await
     }
 }

@@ -10,8 +10,7 @@ use std::time::Duration;
 use api::core::v1::ResourceHealth;
 use http::uri::PathAndQuery;
 use parking_lot::{Mutex, RwLock};
-use plugins::dra_health::NodeWatchResourcesRequest;
-use plugins::dra_health::dra_resource_health_client::DraResourceHealthClient;
+use plugins::dra_health::{NodeWatchResourcesRequest, NodeWatchResourcesResponse};
 use plugins::registration::PluginInfo;
 use prost::Message;
 use tonic::transport::Channel;
@@ -30,6 +29,7 @@ pub(super) struct Instance {
     driver: String,
     registration: PathBuf,
     service: &'static str,
+    health_method: &'static str,
     channel: Channel,
     /// A driver that is killed leaves its registration socket behind.
     is_connected: AtomicBool,
@@ -68,8 +68,9 @@ impl Instance {
     }
 
     async fn watch_health(&self) -> Result<(), Status> {
-        let mut client = DraResourceHealthClient::new(self.channel.clone());
-        let mut stream = client.node_watch_resources(NodeWatchResourcesRequest {}).await?.into_inner();
+        let (request, path) = (Request::new(NodeWatchResourcesRequest {}), PathAndQuery::from_static(self.health_method));
+        let codec = tonic_prost::ProstCodec::<_, NodeWatchResourcesResponse>::default();
+        let mut stream = ready(&self.channel).await?.server_streaming(request, path, codec).await?.into_inner();
         while let Some(response) = stream.message().await? {
             self.health.lock().update(response.devices);
         }
@@ -93,6 +94,11 @@ impl Drivers {
             registration: registration.to_owned(),
             service: service
                 .ok_or_else(|| format!("DRA driver {driver} serves {versions:?}, but the kubelet needs one of {SERVICES:?}"))?,
+            // The messages of both versions are identical.
+            health_method: match versions.iter().any(|version| version == "v1.DRAResourceHealth") {
+                true => "/v1.DRAResourceHealth/NodeWatchResources",
+                false => "/v1alpha1.DRAResourceHealth/NodeWatchResources",
+            },
             channel: channel(endpoint),
             is_connected: AtomicBool::new(true),
             health: Mutex::default(),

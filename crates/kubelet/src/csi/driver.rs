@@ -195,7 +195,7 @@ fn new_csi_node(node: &Node) -> CSINode {
         ..OwnerReference::default()
     };
     let metadata = ObjectMeta { name: node.metadata.name.clone(), owner_references: Some(vec![owner]), ..ObjectMeta::default() };
-    CSINode { metadata, spec: CSINodeSpec { drivers: Vec::new() } }
+    CSINode { metadata, spec: CSINodeSpec { drivers: Vec::new() }, status: None }
 }
 
 /// The driver's name for this node in an annotation, and where the node is in labels.

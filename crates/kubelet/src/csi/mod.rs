@@ -5,6 +5,7 @@ pub mod driver;
 mod expansion;
 mod mount;
 pub mod record;
+mod selinux;
 pub mod source;
 mod state;
 mod unmount;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::core::v1::{PersistentVolumeClaim, Pod, SecretReference};
+use api::features::Gate;
 use api::storage::v1::{CSIDriverSpec, VolumeAttachment};
 use client::{Api, EventType};
 use kube::api::{Patch, PatchParams};
@@ -54,14 +55,14 @@ struct Mount<'a> {
 /// Brings the volume into the pod's folder, or finds it there.
 pub async fn mount(context: &Context, pod: &Pod, volume: &str, source: Source) -> Result<Published, String> {
     let record = source.record.clone();
-    let published = bring(context, pod, source).await?;
+    let published = bring(context, pod, volume, source).await?;
     if context.csi.published(uid(pod), volume).is_none() {
         context.csi.published.lock().push((uid(pod).to_owned(), volume.to_owned(), record));
     }
     Ok(published)
 }
 
-async fn bring(context: &Context, pod: &Pod, mut source: Source) -> Result<Published, String> {
+async fn bring(context: &Context, pod: &Pod, volume: &str, mut source: Source) -> Result<Published, String> {
     context.csi.objects.synced().await;
     let rules = context.csi.objects.get(None, &source.record.driver).map(|driver| driver.spec.clone());
     source.check_mode(rules.as_ref())?;
@@ -69,9 +70,9 @@ async fn bring(context: &Context, pod: &Pod, mut source: Source) -> Result<Publi
         let record = &source.record;
         source.record.attachment = plugins::volumes::attachment(&record.driver, &record.handle, &context.settings.node_name);
     }
-    let label = source.label(pod, rules.as_ref()).filter(|_| context.machine.read().selinux);
-    source.mount_options.extend(label.iter().map(|label| format!("context={label:?}")));
-    let is_labelled = label.is_some();
+    source.record.label = label(context, pod, volume, &source, rules.as_ref()).await?;
+    source.mount_options.extend(source.record.label.iter().map(|label| format!("context={label:?}")));
+    let is_labelled = source.record.label.is_some();
     let root = &context.settings.root_dir;
     let group = spec(pod).security_context.as_ref().and_then(|security| security.fs_group);
     // fsGroupPolicy restricts only the kubelet's own ownership changes, not VOLUME_MOUNT_GROUP.
@@ -94,6 +95,25 @@ async fn bring(context: &Context, pod: &Pod, mut source: Source) -> Result<Publi
         mount.expand(expansion).await?;
     }
     Ok(Published { path: mount.target, read_only: source.read_only, needs_group, is_labelled })
+}
+
+/// A mounted volume keeps its SELinux label when the gates change. Older records of ReadWriteOncePod volumes lack theirs.
+async fn label(
+    context: &Context,
+    pod: &Pod,
+    volume: &str,
+    source: &Source,
+    rules: Option<&CSIDriverSpec>,
+) -> Result<Option<String>, String> {
+    if !context.machine.read().selinux {
+        return Ok(None);
+    }
+    let (root, pod_uid) = (context.settings.root_dir.clone(), uid(pod).to_owned());
+    let records = run_blocking(move || super::record::of_pod(&root, &pod_uid)).await?;
+    Ok(match records.into_iter().find(|record| record.is_same_volume(&source.record)) {
+        Some(record) if record.label.is_some() || !source.is_exclusive() => record.label.filter(|label| !label.is_empty()),
+        _ => source.label(pod, volume, rules, &context.settings.features),
+    })
 }
 
 /// Whether the driver confirmed the volume and its mount still exists.
@@ -124,6 +144,9 @@ impl Mount<'_> {
             let _held = self.context.csi.locks.lock(&name).await;
             let _shield = self.context.shields.raise(uid(self.pod)).await;
             self.check_exclusive().await?;
+            if self.context.machine.read().selinux {
+                super::selinux::check(&record, uid(self.pod), &self.records().await?).map_err(|conflict| conflict.to_string())?;
+            }
             let (root, uid) = (self.context.settings.root_dir.clone(), uid(self.pod).to_owned());
             run_blocking(move || record.save(&root, &uid)).await.map_err(|error| error.to_string())?;
             if self.source.record.attachment.is_empty() {
@@ -250,7 +273,7 @@ impl Mount<'_> {
         };
         let listed = tokio::select! {
             listed = tokio::time::timeout(ATTACH, listed) => listed,
-            () = self.attach_limit_reached() => return Err(ATTACH_LIMIT.into()),
+            () = self.attach_limit_reached(), if self.context.has(Gate::MutableCSINodeAllocatableCount) => return Err(ATTACH_LIMIT.into()),
         };
         if !self.needs_attachment() {
             return Err(format!("CSIDriver {} no longer requires an attachment; retrying without one", self.source.record.driver));

@@ -27,6 +27,8 @@ pub struct Record {
     /// It is a device, not a folder.
     #[serde(rename = "block", default)]
     pub is_block: bool,
+    #[serde(rename = "seLinuxMountContext", default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
 impl Record {

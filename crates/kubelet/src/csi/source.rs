@@ -116,32 +116,6 @@ impl Source {
         }
     }
 
-    /// The SELinux label that the whole volume is mounted with, instead of one for each file (KEP-1710): only where no other pod can have it, and the driver
-    /// says that it can.
-    pub fn label(&self, pod: &Pod, driver: Option<&CSIDriverSpec>) -> Option<String> {
-        let alone = self.access_modes == ["ReadWriteOncePod"] && !self.record.is_block;
-        let security = spec(pod).security_context.as_ref();
-        let recursive = security.and_then(|security| security.se_linux_change_policy.as_deref()) == Some("Recursive");
-        if !alone || recursive || driver.and_then(|driver| driver.se_linux_mount) != Some(true) {
-            return None;
-        }
-        let containers = spec(pod).init_containers.iter().flatten().chain(&spec(pod).containers);
-        let mut labels: Vec<_> = containers
-            .map(|container| container.security_context.as_ref().and_then(|own| own.se_linux_options.as_ref()))
-            .map(|own| own.or(security.and_then(|security| security.se_linux_options.as_ref())))
-            .collect();
-        labels.dedup();
-        // Files have the type that the runtime gives them; of the pod's options these two count for files.
-        match labels.as_slice() {
-            [Some(options)] => {
-                let level = options.level.as_deref().filter(|level| !level.is_empty())?;
-                let user = options.user.as_deref().filter(|user| !user.is_empty()).unwrap_or("system_u");
-                Some(format!("{user}:object_r:container_file_t:{level}"))
-            }
-            _ => None,
-        }
-    }
-
     /// `group` is for drivers that give the files to a group by themselves.
     pub fn capability(&self, driver: &Driver, group: Option<i64>) -> VolumeCapability {
         let access_type = if self.record.is_block {

@@ -26,7 +26,7 @@ pub fn question(context: &Context, pod_uid: &str, volume: &str) -> Option<(Strin
     let channel = context.csi.driver(&record.driver).ok()?.usage?;
     let volume_path = context.settings.for_plugins(&record.target(&context.settings.root_dir, pod_uid));
     let request = NodeGetVolumeStatsRequest { volume_id: record.handle, volume_path: volume_path.clone() };
-    Some((volume_path, of(channel, request, context.settings.monitors_volume_health, context.tasks.clone())))
+    Some((volume_path, of(channel, request, context.has(api::features::Gate::CSIVolumeHealth), context.tasks.clone())))
 }
 
 fn of(channel: Channel, request: NodeGetVolumeStatsRequest, with_health: bool, tasks: base::Tasks) -> Question {

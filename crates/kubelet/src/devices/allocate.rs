@@ -1,17 +1,13 @@
 //! Giving devices to a pod before its first container starts, and taking them back when the last one has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::core::v1::Pod;
 use container_api::cri as pb;
-use plugins::devices::device_plugin_client::DevicePluginClient;
-use plugins::devices::{
-    AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest, PreStartContainerRequest,
-    PreferredAllocationRequest,
-};
-use tonic::transport::Channel;
+use plugins::devices::{AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, PreStartContainerRequest};
 
-use super::choose::{Wish, choose, wishes};
+use super::choose::Wish;
+use super::draft::{Draft, NO_DEVICES};
 use super::{FILE, Given, OfPod};
 use crate::context::Context;
 use crate::csi::driver::call;
@@ -19,39 +15,23 @@ use crate::paths;
 use crate::pod::uid;
 use crate::run_blocking;
 
-/// The error is why the pod cannot have its devices.
-pub async fn allocate(context: &Context, pod: &Pod) -> Result<(), String> {
-    let devices = &context.devices;
-    let wishes = {
-        let state = devices.state.lock();
-        if state.given.contains_key(uid(pod)) {
+impl Draft {
+    /// Has the plugins allocate the chosen devices. The error is why the pod cannot have them.
+    pub async fn commit(self, context: &Context, pod: &Pod) -> Result<(), String> {
+        if self.chosen.is_empty() {
             return Ok(());
         }
-        wishes(pod, |name| state.known.contains(name) && !crate::claims::stands_for(pod, name))
-    };
-    if wishes.is_empty() {
-        return Ok(());
-    }
-    let _held = devices.choosing.lock().await;
-    let _shield = context.shields.raise(uid(pod)).await;
-    let mut of_pod = OfPod::new();
-    // By resource.
-    let mut passed_on: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for wish in wishes {
-        let shared = passed_on.entry(wish.resource.clone()).or_default();
-        let given = give(context, &wish, &of_pod, shared).await?;
-        if wish.passes_on {
-            shared.extend(given.ids.iter().cloned());
-        } else {
-            shared.retain(|id| !given.ids.contains(id));
+        let mut of_pod = OfPod::new();
+        for (wish, ids) in self.chosen {
+            let given = give(context, &wish, ids).await?;
+            of_pod.entry(wish.container).or_default().insert(wish.resource, given);
         }
-        of_pod.entry(wish.container).or_default().insert(wish.resource, given);
+        let path = paths::pod(&context.settings.root_dir, uid(pod)).join(FILE);
+        let bytes = serde_json::to_vec(&of_pod).map_err(|error| error.to_string())?;
+        run_blocking(move || crate::files::checkpoint(&path, &bytes)).await.map_err(|error| error.to_string())?;
+        context.devices.state.lock().given.insert(uid(pod).to_owned(), of_pod);
+        Ok(())
     }
-    let path = paths::pod(&context.settings.root_dir, uid(pod)).join(FILE);
-    let bytes = serde_json::to_vec(&of_pod).map_err(|error| error.to_string())?;
-    run_blocking(move || crate::files::checkpoint(&path, &bytes)).await.map_err(|error| error.to_string())?;
-    devices.state.lock().given.insert(uid(pod).to_owned(), of_pod);
-    Ok(())
 }
 
 /// Names a resource whose devices the pod was allocated, but which its plugin does not report as healthy, as happens after a reboot.
@@ -64,45 +44,13 @@ pub fn unavailable(context: &Context, pod: &Pod) -> Option<String> {
     allocated.find(|(name, given)| !given.ids.iter().all(|id| is_healthy(name, id))).map(|(name, _)| name.clone())
 }
 
-async fn give(context: &Context, wish: &Wish, of_pod: &OfPod, passed_on: &BTreeSet<String>) -> Result<Given, String> {
-    let (free, mut client, prefers) = {
-        let state = context.devices.state.lock();
-        let resource = state.resources.get(&wish.resource).ok_or("no healthy devices present; cannot allocate unhealthy devices")?;
-        let mut taken = state.taken(&wish.resource);
-        taken.extend(of_pod.values().filter_map(|of| of.get(&wish.resource)).flat_map(|given| given.ids.iter().cloned()));
-        let healthy = resource.devices.iter().filter(|(_, healthy)| **healthy && resource.lost.is_none()).map(|(id, _)| id);
-        let free: BTreeSet<String> = healthy.filter(|id| !taken.contains(*id)).cloned().collect();
-        (free, resource.client.clone(), resource.options.get_preferred_allocation_available)
-    };
-    let preferred =
-        if prefers && free.len() + passed_on.len() > wish.count { ask(&mut client, wish, &free, passed_on).await } else { None };
-    let ids = choose(wish, &free, passed_on, preferred)?;
+async fn give(context: &Context, wish: &Wish, ids: BTreeSet<String>) -> Result<Given, String> {
+    let mut client = context.devices.state.lock().resources.get(&wish.resource).ok_or(NO_DEVICES)?.client.clone();
     let request = AllocateRequest { container_requests: vec![ContainerAllocateRequest { devices_ids: ids.iter().cloned().collect() }] };
     let mut answer = call(client.allocate(request)).await?.container_responses;
     match (answer.pop(), answer.is_empty()) {
         (Some(answer), true) => Ok(given(ids, answer)),
         _ => Err(format!("no containers return in allocation response of the device plugin of {}", wish.resource)),
-    }
-}
-
-/// What the plugin would choose. One that cannot say is not asked again, and chooses nothing.
-async fn ask(
-    client: &mut DevicePluginClient<Channel>,
-    wish: &Wish,
-    free: &BTreeSet<String>,
-    passed_on: &BTreeSet<String>,
-) -> Option<Vec<String>> {
-    let request = ContainerPreferredAllocationRequest {
-        available_device_i_ds: free.union(passed_on).cloned().collect(),
-        must_include_device_i_ds: passed_on.iter().take(wish.count).cloned().collect(),
-        allocation_size: i32::try_from(wish.count).unwrap_or(i32::MAX),
-    };
-    match call(client.get_preferred_allocation(PreferredAllocationRequest { container_requests: vec![request] })).await {
-        Ok(answer) => answer.container_responses.into_iter().next().map(|answer| answer.device_i_ds),
-        Err(cause) => {
-            tracing::warn!(resource = wish.resource, cause, "cannot get the device plugin's preferred allocation");
-            None
-        }
     }
 }
 

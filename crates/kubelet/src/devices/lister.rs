@@ -1,59 +1,78 @@
 //! The socket `pod-resources/kubelet.sock`, where monitors of a node ask which devices each container has (pkg/kubelet/apis/podresources).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::core::v1::{Container, Pod};
+use api::features::Gate;
 use plugins::podresources::pod_resources_lister_server::{PodResourcesLister, PodResourcesListerServer};
 use plugins::podresources::{
-    AllocatableResourcesRequest, AllocatableResourcesResponse, ContainerDevices, ContainerResources, GetPodResourcesRequest,
-    GetPodResourcesResponse, ListPodResourcesRequest, ListPodResourcesResponse, PodResources,
+    AllocatableResourcesRequest, AllocatableResourcesResponse, ContainerDevices, ContainerMemory, ContainerResources,
+    GetPodResourcesRequest, GetPodResourcesResponse, ListPodResourcesRequest, ListPodResourcesResponse, NumaNode, PodResources,
+    TopologyInfo,
 };
-use tokio::net::UnixListener;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::server::clear;
+use super::{State, serve_socket};
 use crate::context::Context;
+use crate::memory::Block;
 use crate::pod::{name, namespace, spec, uid};
-use crate::run_blocking;
+use crate::pods::Workers;
+use crate::topology::hints::Mask;
 
 /// Serves until the process stops.
-pub async fn run(context: Arc<Context>) {
-    let folder = context.settings.root_dir.join("pod-resources");
-    let cleared = folder.clone();
-    let listener = match run_blocking(move || clear(&cleared)).await.and_then(|()| UnixListener::bind(folder.join("kubelet.sock"))) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!(folder = %folder.display(), %error, "cannot start the pod resources server");
-            tokio::time::sleep(Duration::from_secs(60)).await;
-            return;
-        }
-    };
-    let lister = PodResourcesListerServer::new(Lister(context.clone()));
-    let serving = tonic::transport::Server::builder()
-        .add_service(lister)
-        .serve_with_incoming_shutdown(super::authority::incoming(listener, context.tasks.clone()), context.tasks.stopping());
-    if let Err(error) = serving.await {
-        tracing::error!(%error, "the pod resources server stopped");
-    }
+pub async fn run(context: Arc<Context>, workers: Workers) {
+    let lister = PodResourcesListerServer::new(Lister(context.clone(), workers));
+    serve_socket(&context, "pod-resources", "kubelet.sock", Routes::new(lister)).await;
 }
 
-struct Lister(Arc<Context>);
+fn topology(mask: Mask) -> Option<TopologyInfo> {
+    (!mask.is_empty()).then(|| TopologyInfo { nodes: mask.nodes().map(|id| NumaNode { id: id as i64 }).collect() })
+}
+
+fn memory(blocks: Vec<Block>) -> Vec<ContainerMemory> {
+    blocks
+        .into_iter()
+        .map(|block| ContainerMemory { memory_type: block.resource, size: block.size, topology: topology(block.nodes) })
+        .collect()
+}
+
+/// One entry for each set of NUMA nodes.
+fn by_topology<'a>(state: &State, resource: &str, ids: impl Iterator<Item = &'a String>) -> Vec<ContainerDevices> {
+    let mut groups = BTreeMap::<Mask, Vec<String>>::new();
+    for id in ids {
+        let nodes = state.resources.get(resource).and_then(|resource| resource.nodes.get(id));
+        groups.entry(nodes.copied().unwrap_or_default()).or_default().push(id.clone());
+    }
+    let entry = |(nodes, device_ids)| ContainerDevices { resource_name: resource.to_owned(), device_ids, topology: topology(nodes) };
+    groups.into_iter().map(entry).collect()
+}
+
+struct Lister(Arc<Context>, Workers);
 
 impl Lister {
     fn of_container(&self, pod: &Pod, container: &Container) -> ContainerResources {
         let state = self.0.devices.state.lock();
         let given = state.given.get(uid(pod)).and_then(|of_pod| of_pod.get(&container.name));
-        let devices = given.into_iter().flatten().map(|(resource, given)| ContainerDevices {
-            resource_name: resource.clone(),
-            device_ids: given.ids.iter().cloned().collect(),
-            topology: None,
-        });
-        let devices = devices.collect();
+        let devices = given.into_iter().flatten().flat_map(|(resource, given)| by_topology(&state, resource, given.ids.iter())).collect();
         drop(state);
-        let dynamic_resources = crate::claims::told(&self.0, pod, container);
-        let cpu_ids = self.0.cpus.told(Some((uid(pod), &container.name)));
-        ContainerResources { name: container.name.clone(), devices, cpu_ids, dynamic_resources, ..ContainerResources::default() }
+        let has_claims = self.0.has(Gate::KubeletPodResourcesDynamicResources);
+        ContainerResources {
+            name: container.name.clone(),
+            devices,
+            cpu_ids: self.0.cpus.told(Some((uid(pod), &container.name))),
+            memory: memory(self.0.memory.blocks(uid(pod), &container.name)),
+            dynamic_resources: if has_claims { crate::claims::told(&self.0, pod, container) } else { Vec::new() },
+        }
+    }
+
+    /// Not the API's pods: a static pod holds its resources under another UID than its mirror has.
+    fn pods(&self) -> Vec<Arc<Pod>> {
+        match self.0.has(Gate::KubeletPodResourcesListUseActivePods) {
+            true => self.1.active(&self.0.statuses),
+            false => self.1.all().iter().map(|shared| shared.desired()).filter(|one| !one.removed).map(|one| one.pod).collect(),
+        }
     }
 
     fn of_pod(&self, pod: &Pod) -> PodResources {
@@ -63,15 +82,10 @@ impl Lister {
     }
 }
 
-fn is_over(pod: &Pod) -> bool {
-    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
-}
-
 #[tonic::async_trait]
 impl PodResourcesLister for Lister {
     async fn list(&self, _: Request<ListPodResourcesRequest>) -> Result<Response<ListPodResourcesResponse>, Status> {
-        let pods = self.0.pods.list();
-        let pod_resources = pods.iter().filter(|pod| !is_over(pod)).map(|pod| self.of_pod(pod)).collect();
+        let pod_resources = self.pods().iter().map(|pod| self.of_pod(pod)).collect();
         Ok(Response::new(ListPodResourcesResponse { pod_resources }))
     }
 
@@ -80,22 +94,20 @@ impl PodResourcesLister for Lister {
         _: Request<AllocatableResourcesRequest>,
     ) -> Result<Response<AllocatableResourcesResponse>, Status> {
         let state = self.0.devices.state.lock();
-        let healthy = |devices: &std::collections::BTreeMap<String, bool>| -> Vec<String> {
-            devices.iter().filter(|(_, healthy)| **healthy).map(|(id, _)| id.clone()).collect()
-        };
         let here = state.resources.iter().filter(|(_, resource)| resource.lost.is_none());
-        let devices = here.map(|(name, resource)| ContainerDevices {
-            resource_name: name.clone(),
-            device_ids: healthy(&resource.devices),
-            topology: None,
+        let devices = here.flat_map(|(name, resource)| {
+            by_topology(&state, name, resource.devices.iter().filter(|(_, healthy)| **healthy).map(|(id, _)| id))
         });
         let (devices, cpu_ids) = (devices.collect(), self.0.cpus.told(None));
-        Ok(Response::new(AllocatableResourcesResponse { devices, cpu_ids, ..AllocatableResourcesResponse::default() }))
+        Ok(Response::new(AllocatableResourcesResponse { devices, cpu_ids, memory: memory(self.0.memory.allocatable()) }))
     }
 
     async fn get(&self, request: Request<GetPodResourcesRequest>) -> Result<Response<GetPodResourcesResponse>, Status> {
+        if !self.0.has(Gate::KubeletPodResourcesGet) {
+            return Err(Status::unknown("PodResources API Get method disabled"));
+        }
         let asked = request.into_inner();
-        let pod = self.0.pods.get(Some(&asked.pod_namespace), &asked.pod_name).filter(|pod| !is_over(pod));
+        let pod = self.pods().into_iter().find(|pod| namespace(pod) == asked.pod_namespace && name(pod) == asked.pod_name);
         let pod = pod.ok_or_else(|| Status::unknown(format!("pod {} in namespace {} not found", asked.pod_name, asked.pod_namespace)))?;
         Ok(Response::new(GetPodResourcesResponse { pod_resources: Some(self.of_pod(&pod)) }))
     }

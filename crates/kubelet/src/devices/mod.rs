@@ -5,6 +5,7 @@ mod allocate;
 mod authority;
 mod choose;
 mod damage;
+mod draft;
 mod lister;
 mod server;
 
@@ -23,10 +24,12 @@ use tonic::transport::Channel;
 
 use crate::context::Context;
 use crate::files::{self, Damaged};
-pub use allocate::{add, allocate, release, unavailable};
+use crate::topology::hints::Mask;
+pub use allocate::{add, release, unavailable};
 pub use damage::Blocked;
+pub use draft::Draft;
 pub use lister::run as tell;
-pub use server::{is_extended, register, run};
+pub use server::{is_extended, register, run, serve_socket};
 
 /// How long the devices of a plugin that has left are still counted in the node's capacity (upstream's endpointStopGracePeriod).
 const GRACE: Duration = Duration::from_secs(300);
@@ -54,6 +57,8 @@ type OfPod = BTreeMap<String, BTreeMap<String, Given>>;
 struct Resource {
     /// Whether each device is healthy.
     devices: BTreeMap<String, bool>,
+    /// The NUMA nodes of the devices that have any.
+    nodes: BTreeMap<String, Mask>,
     client: DevicePluginClient<Channel>,
     options: DevicePluginOptions,
     /// Counts registrations: what an earlier plugin says late is void.
@@ -79,8 +84,6 @@ struct State {
 #[derive(Default)]
 pub struct Devices {
     state: Mutex<State>,
-    /// Pods get their devices one after the other.
-    choosing: tokio::sync::Mutex<()>,
 }
 
 impl Devices {
@@ -92,7 +95,7 @@ impl Devices {
         let mut known = known.ok().flatten().unwrap_or_default();
         known.extend(given.values().flat_map(BTreeMap::values).flat_map(BTreeMap::keys).cloned());
         let state = State { given, damaged, known, known_lost, ..State::default() };
-        Self { state: Mutex::new(state), choosing: tokio::sync::Mutex::default() }
+        Self { state: Mutex::new(state) }
     }
 
     /// The container's entries in `allocatedResourcesStatus`.

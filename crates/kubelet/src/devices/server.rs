@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use plugins::devices::device_plugin_client::DevicePluginClient;
 use plugins::devices::registration_server::{Registration, RegistrationServer};
-use plugins::devices::{DevicePluginOptions, Empty, RegisterRequest};
+use plugins::devices::{Device, DevicePluginOptions, Empty, RegisterRequest};
 use tokio::net::UnixListener;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::{GRACE, KNOWN, Resource, count};
 use crate::context::Context;
 use crate::run_blocking;
 use crate::runtime::cri::channel;
+use crate::topology::hints::Mask;
 
 const VERSION: &str = "v1beta1";
 
@@ -21,26 +23,31 @@ const VERSION: &str = "v1beta1";
 pub async fn run(context: Arc<Context>) {
     count(&context);
     let folder = context.settings.root_dir.join("device-plugins");
-    let cleared = folder.clone();
-    let listener = match run_blocking(move || clear(&cleared)).await.and_then(|()| UnixListener::bind(folder.join("kubelet.sock"))) {
+    let registrar = RegistrationServer::new(Registrar { context: context.clone(), folder });
+    serve_socket(&context, "device-plugins", "kubelet.sock", Routes::new(registrar)).await;
+}
+
+/// Serves gRPC in a directory below the root directory until the process stops.
+pub async fn serve_socket(context: &Context, directory: &str, name: &str, routes: Routes) {
+    let directory = context.settings.root_dir.join(directory);
+    let socket = directory.join(name);
+    let listener = match run_blocking(move || clear(&directory)).await.and_then(|()| UnixListener::bind(&socket)) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(folder = %folder.display(), %error, "device plugins cannot register");
-            tokio::time::sleep(Duration::from_secs(60)).await;
-            return;
+            tracing::error!(socket = %socket.display(), %error, "cannot listen; retrying");
+            return tokio::time::sleep(Duration::from_secs(60)).await;
         }
     };
-    let registrar = RegistrationServer::new(Registrar { context: context.clone(), folder });
     let serving = tonic::transport::Server::builder()
-        .add_service(registrar)
+        .add_routes(routes)
         .serve_with_incoming_shutdown(super::authority::incoming(listener, context.tasks.clone()), context.tasks.stopping());
     if let Err(error) = serving.await {
-        tracing::error!(%error, "device plugins cannot register any more");
+        tracing::error!(socket = %socket.display(), %error, "the gRPC server stopped");
     }
 }
 
 /// Removes the sockets of an earlier time.
-pub fn clear(folder: &Path) -> std::io::Result<()> {
+fn clear(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::FileTypeExt;
     crate::files::create_dir(folder)?;
     for entry in std::fs::read_dir(folder)? {
@@ -96,6 +103,17 @@ pub fn register(context: &Arc<Context>, name: &str, socket: PathBuf, options: Op
     Ok(())
 }
 
+impl Resource {
+    fn update(&mut self, devices: &[Device]) {
+        // Plugins pass on the kernel's -1 for a device without a NUMA node.
+        let nodes = |device: &Device| -> Mask {
+            device.topology.iter().flat_map(|topology| &topology.nodes).filter_map(|node| usize::try_from(node.id).ok()).collect()
+        };
+        self.devices = devices.iter().map(|device| (device.id.clone(), device.health == "Healthy")).collect();
+        self.nodes = devices.iter().map(|device| (device.id.clone(), nodes(device))).filter(|(_, nodes)| !nodes.is_empty()).collect();
+    }
+}
+
 /// Keeps the devices as the plugin tells them, until it goes away.
 async fn follow(
     context: &Context,
@@ -111,7 +129,8 @@ async fn follow(
         let mut state = context.devices.state.lock();
         state.turns += 1;
         let turn = state.turns;
-        let resource = Resource { devices: Default::default(), client: client.clone(), options, turn, lost: None };
+        let resource =
+            Resource { devices: Default::default(), nodes: Default::default(), client: client.clone(), options, turn, lost: None };
         state.resources.insert(name.clone(), resource);
         state.known.insert(name.clone());
         (turn, state.known.clone())
@@ -133,9 +152,7 @@ async fn follow(
         Ok(answers) => {
             let mut answers = answers.into_inner();
             while let Ok(Some(list)) = answers.message().await {
-                let devices: std::collections::BTreeMap<String, bool> =
-                    list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-                if !change(&|resource| resource.devices.clone_from(&devices)) {
+                if !change(&|resource| resource.update(&list.devices)) {
                     return;
                 }
             }

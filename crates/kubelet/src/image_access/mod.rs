@@ -45,7 +45,7 @@ async fn has_grant(context: &Context, pod: &Pod, name: &str, image_id: &str, gra
     if run_blocking(move || marker.exists()).await {
         return true;
     }
-    let logins = images::logins(context, pod, name).await;
+    let (logins, _) = images::logins(context, pod, name).await;
     let Some(login) = logins.iter().find(|login| !grants.is_disjoint(&Grant::of(login))) else { return false };
     if let Err(error) = grant(context, pod, image_id, Some(login)).await {
         tracing::warn!(image = name, %error, "cannot update an image pull record");

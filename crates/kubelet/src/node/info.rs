@@ -7,17 +7,17 @@ use std::sync::LazyLock;
 
 use api::Quantity;
 use api::core::v1::{NodeSwapStatus, NodeSystemInfo};
+use api::features::{Features, Gate};
 use api::quantity::{Amount, Format};
 use base::address::outward;
+use host::cpus::NumaNode;
 
+use crate::changes::{DECIMAL_STORAGE_CAPACITY, NODE_REPORTS_USER_NAMESPACE, is_turned_off};
 use crate::context::Machine;
 use crate::disks::Disk;
 use crate::options::{ConfigError, Settings};
 use crate::pod::resources::{millis, units};
 use crate::runtime::cri::RuntimeVersion;
-
-/// The version that clients see: the API level that this is.
-pub const KUBELET_VERSION: &str = "v1.36.0";
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
@@ -32,7 +32,7 @@ pub fn architecture() -> &'static str {
     }
 }
 
-pub fn system_info(runtime: &RuntimeVersion) -> NodeSystemInfo {
+pub fn system_info(runtime: &RuntimeVersion, features: &Features) -> NodeSystemInfo {
     let machine_id = Some(read("/etc/machine-id")).filter(|id| !id.is_empty()).unwrap_or_else(|| read("/var/lib/dbus/machine-id"));
     let uuid = Some(read("/sys/class/dmi/id/product_uuid")).filter(|id| !id.is_empty()).unwrap_or_else(|| machine_id.clone());
     let release = read("/etc/os-release");
@@ -42,14 +42,21 @@ pub fn system_info(runtime: &RuntimeVersion) -> NodeSystemInfo {
         boot_id: read("/proc/sys/kernel/random/boot_id"),
         container_runtime_version: format!("{}://{}", runtime.name, runtime.version.trim_start_matches('v')),
         kernel_version: rustix::system::uname().release().to_string_lossy().into_owned(),
-        kube_proxy_version: String::new(),
-        kubelet_version: KUBELET_VERSION.into(),
+        kube_proxy_version: if features.has(Gate::DisableNodeKubeProxyVersion) { "" } else { features.release().git_version() }.into(),
+        kubelet_version: features.release().git_version().into(),
         machine_id,
         operating_system: "linux".into(),
         os_image: os_image.unwrap_or_else(|| "Linux".into()),
         swap: Some(swap_bytes()).filter(|bytes| *bytes > 0).map(|bytes| NodeSwapStatus { capacity: Some(bytes) }),
         system_uuid: uuid,
+        running_in_user_namespace: (features.has(Gate::KubeletInUserNamespace) && features.includes(NODE_REPORTS_USER_NAMESPACE))
+            .then(|| is_user_namespace(&read("/proc/self/uid_map"))),
     }
+}
+
+/// The initial namespace maps all IDs to themselves. A kernel without user namespaces has no map.
+fn is_user_namespace(uid_map: &str) -> bool {
+    !uid_map.is_empty() && uid_map.split_whitespace().ne(["0", "0", "4294967295"])
 }
 
 /// The node's addresses: as told, else that of the default route, else the first that is not loopback. `::` asks for the one of IPv6
@@ -95,6 +102,27 @@ pub fn memory() -> (u64, u64) {
     (meminfo(&text, "MemTotal:"), meminfo(&text, "MemAvailable:"))
 }
 
+/// As `memory`, for the signal `memory.available`.
+pub fn memory_signal(features: &Features) -> (u64, u64) {
+    signal_of(&read("/proc/meminfo"), features)
+}
+
+/// MemAvailable already excludes the huge page pools.
+fn signal_of(text: &str, features: &Features) -> (u64, u64) {
+    let pools = if is_turned_off(features, Gate::HugepageAwareEviction) { meminfo(text, "Hugetlb:") } else { 0 };
+    (meminfo(text, "MemTotal:"), meminfo(text, "MemAvailable:") + pools)
+}
+
+/// The only NUMA node of a kernel without NUMA support.
+pub fn whole_host() -> NumaNode {
+    let pools = HUGE_PAGES.iter().map(|(size, bytes)| (units(Some(&Quantity(size.clone()))).unsigned_abs(), bytes.unsigned_abs()));
+    NumaNode {
+        memory_bytes: memory().0,
+        huge_pages: pools.map(|(size, bytes)| (size, bytes / size.max(1))).collect(),
+        ..NumaNode::default()
+    }
+}
+
 fn swap_bytes() -> i64 {
     i64::try_from(meminfo(&read("/proc/meminfo"), "SwapTotal:")).unwrap_or(0)
 }
@@ -116,7 +144,7 @@ fn huge_pages(folder: &Path) -> BTreeMap<String, i64> {
     std::fs::read_dir(folder).into_iter().flatten().flatten().filter_map(pool).collect()
 }
 
-fn binary(bytes: i64) -> Quantity {
+pub fn binary(bytes: i64) -> Quantity {
     Amount::from_milli(bytes.saturating_mul(1000), Format::BinarySi).to_quantity()
 }
 
@@ -160,10 +188,11 @@ pub fn machine(settings: &Settings) -> Result<Machine, ConfigError> {
     let quantity = |text: String| Quantity(text);
     let per_core = Some(settings.config.pods_per_core.saturating_mul(cpus as i64)).filter(|count| *count > 0);
     let pods = per_core.unwrap_or(i64::MAX).min(settings.config.max_pods);
+    let storage = if settings.features.includes(DECIMAL_STORAGE_CAPACITY) { disk.to_string() } else { format!("{}Ki", disk / 1024) };
     let capacity = BTreeMap::from([
         ("cpu".to_owned(), quantity(cpus.to_string())),
         ("memory".to_owned(), quantity(format!("{}Ki", memory / 1024))),
-        ("ephemeral-storage".to_owned(), quantity(format!("{}Ki", disk / 1024))),
+        ("ephemeral-storage".to_owned(), quantity(storage)),
         ("pods".to_owned(), quantity(pods.to_string())),
     ]);
     let reserved = |name: &str| reserved(settings, name);
@@ -218,5 +247,17 @@ mod tests {
     fn the_first_real_address_is_found() {
         let trie = "  |-- 127.0.0.1\n     /32 host LOCAL\n  |-- 10.1.2.0\n     /24 link UNICAST\n  |-- 10.1.2.3\n     /32 host LOCAL\n";
         assert_eq!(local_address(trie).map(|ip| ip.to_string()).as_deref(), Some("10.1.2.3"));
+    }
+
+    #[test]
+    fn huge_pages_are_not_available_memory() {
+        let available = |features| signal_of("MemTotal: 10 kB\nMemAvailable: 3 kB\nHugetlb: 4 kB\n", &features).1 / 1024;
+        let newest = Features::of(api::release::Release::of(37));
+        assert_eq!([Features::default(), newest.clone(), newest.with(Gate::HugepageAwareEviction, false)].map(available), [3, 3, 7]);
+    }
+
+    #[test]
+    fn a_user_namespace_is_detected() {
+        assert_eq!(["0   0 4294967295", "", "0 1000 1\n1 100000 65536"].map(is_user_namespace), [false, false, true]);
     }
 }

@@ -29,11 +29,20 @@ pub fn status(wanted: &NodeStatus, stored: Option<&NodeStatus>, in_cloud: bool) 
     for name in ["volumesInUse", "images", "runtimeHandlers", "features"] {
         fields.entry(name).or_insert(Value::Null);
     }
+    // Only when it is there: an older API server warns about the unknown field.
+    if stored.is_some_and(|stored| stored.declared_features.is_some()) {
+        fields.entry("declaredFeatures").or_insert(Value::Null);
+    }
     let mut fields = Value::Object(fields);
     for (list, name) in stored.into_iter().flat_map(|stored| obsolete(wanted, stored)) {
         fields[list][name] = Value::Null;
     }
     json!({"status": fields})
+}
+
+/// Whether the stored status has nothing that must be removed.
+pub fn is_clean(wanted: &NodeStatus, stored: &NodeStatus) -> bool {
+    obsolete(wanted, stored).is_empty() && (wanted.declared_features.is_some() || stored.declared_features.is_none())
 }
 
 /// The resources to remove, each with the name of its list.

@@ -9,6 +9,7 @@ use api::core::v1::{
     DaemonEndpoint, Node, NodeAddress, NodeDaemonEndpoints, NodeFeatures, NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeSpec,
     NodeStatus, Taint,
 };
+use api::features::Gate;
 use client::{Api, EventType};
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
@@ -44,7 +45,7 @@ pub struct Reporter {
 impl Reporter {
     /// `ready` is set while the API shows the node as ready.
     pub fn new(context: Arc<Context>, ready: tokio::sync::watch::Sender<bool>) -> Self {
-        let system_info = info::system_info(context.cri.version());
+        let system_info = info::system_info(context.cri.version(), &context.settings.features);
         Self {
             context,
             system_info,
@@ -143,11 +144,12 @@ impl Reporter {
             node_info: Some(self.system_info.clone()),
             features: runtime
                 .features
+                .filter(|_| self.context.has(Gate::SupplementalGroupsPolicy))
                 .map(|features| NodeFeatures { supplemental_groups_policy: Some(features.supplemental_groups_policy) }),
             runtime_handlers: Some(runtime.runtime_handlers.into_iter().map(handler).collect::<Vec<_>>())
                 .filter(|handlers| !handlers.is_empty()),
             volumes_in_use: Some(self.context.csi.in_use()).filter(|volumes| !volumes.is_empty()),
-            declared_features: Some(api::features::DECLARED.map(String::from).into()),
+            declared_features: api::declared_features::declared(&self.context.settings.features),
             ..NodeStatus::default()
         };
         (out, problems.is_empty())
@@ -176,7 +178,7 @@ impl Reporter {
             }
             None => true,
         };
-        if !due && stored.is_none_or(|stored| patch::obsolete(&status, stored).is_empty()) {
+        if !due && stored.is_none_or(|stored| patch::is_clean(&status, stored)) {
             return Ok(());
         }
         let api: Api<Node> = Api::all(self.context.client.clone());
@@ -232,14 +234,17 @@ impl Reporter {
     async fn register(&self, status: &NodeStatus) -> Result<Node, kube::Error> {
         let api: Api<Node> = Api::all(self.context.client.clone());
         let node = self.object(status);
+        // Some clusters create Node objects for their kubelets, and forbid them to.
+        let may_exist = |error: &_| has_reason(error, "Forbidden") && !self.context.has(Gate::KubeletRegistrationGetOnExistsOnly);
         match api.create(&PostParams::default(), &node).await {
             Ok(made) => {
                 tracing::info!(node = self.context.settings.node_name, "the node is registered");
                 Ok(made)
             }
-            Err(error) if has_reason(&error, "AlreadyExists") => {
+            Err(error) if has_reason(&error, "AlreadyExists") || may_exist(&error) => {
                 let patch = json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
-                let known = api.patch(&self.context.settings.node_name, &PatchParams::default(), &Patch::Strategic(&patch)).await?;
+                let known = api.patch(&self.context.settings.node_name, &PatchParams::default(), &Patch::Strategic(&patch)).await;
+                let known = known.map_err(|other| if may_exist(&error) { error } else { other })?;
                 tracing::info!(node = self.context.settings.node_name, "the node was registered before");
                 Ok(known)
             }

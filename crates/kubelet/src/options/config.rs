@@ -139,6 +139,40 @@ pub struct KubeletConfiguration {
     #[serde(rename = "failCgroupV1")]
     pub fail_cgroup_v1: bool,
     pub pod_logs_dir: PathBuf,
+    pub memory_manager_policy: MemoryPolicy,
+    pub reserved_memory: Vec<crate::memory::Reservation>,
+    pub topology_manager_policy: TopologyPolicy,
+    pub topology_manager_scope: String,
+    pub topology_manager_policy_options: BTreeMap<String, String>,
+    pub memory_throttling_factor: Option<f64>,
+    pub memory_reservation_policy: ReservationPolicy,
+    pub tracing: Option<serve::traces::Configuration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+pub enum MemoryPolicy {
+    None,
+    Static,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TopologyPolicy {
+    None,
+    BestEffort,
+    Restricted,
+    SingleNumaNode,
+}
+
+/// How memory requests are protected from reclaim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+pub enum ReservationPolicy {
+    None,
+    /// `memory.min` for Guaranteed pods, `memory.low` for Burstable ones.
+    TieredReservation,
+    /// `memory.min` for all, as in the releases without this setting.
+    #[serde(skip)]
+    Hard,
 }
 
 #[derive(Clone, Copy, Debug, Default, serde::Deserialize)]

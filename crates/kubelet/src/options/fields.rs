@@ -48,7 +48,6 @@ const ANY: i64 = i32::MAX as i64;
 const SOME: Shape = Number(0, ANY);
 const PERCENT: Shape = Number(0, 100);
 const PROFILING: &str = "there is no profiling";
-const NUMA: &str = "NUMA-aware allocation of memory and devices is not supported";
 const LOG: &str = "logs are written unbuffered to one stream";
 const IPTABLES: &str = "nothing on the node looks for the kubelet's chains";
 
@@ -114,11 +113,11 @@ pub const FIELDS: &[Field] = &[
     acts("cpuManagerPolicyOptions", "cpu-manager-policy-options", Pairs('='), ""),
     acts("cpuManagerReconcilePeriod", "cpu-manager-reconcile-period", Time, "10s"),
     acts("singleProcessOOMKill", "", Switch, ""),
-    refused("memoryManagerPolicy", "memory-manager-policy", Text, "None", NUMA),
-    refused("reservedMemory", "reserved-memory", Other, "", NUMA),
-    refused("topologyManagerPolicy", "topology-manager-policy", Text, "none", NUMA),
-    idle("topologyManagerScope", "topology-manager-scope", Text, "container", NUMA),
-    idle("topologyManagerPolicyOptions", "topology-manager-policy-options", Pairs('='), "", NUMA),
+    acts("memoryManagerPolicy", "memory-manager-policy", Text, "None"),
+    acts("reservedMemory", "reserved-memory", Reservations, ""),
+    acts("topologyManagerPolicy", "topology-manager-policy", Text, "none"),
+    acts("topologyManagerScope", "topology-manager-scope", Text, "container"),
+    acts("topologyManagerPolicyOptions", "topology-manager-policy-options", Pairs('='), ""),
     refused("qosReserved", "qos-reserved", Pairs('='), "", "memory is not reserved per QoS class"),
     acts("runtimeRequestTimeout", "runtime-request-timeout", Time, "2m"),
     idle("hairpinMode", "hairpin-mode", Text, "promiscuous-bridge", "the network plugin decides"),
@@ -193,10 +192,12 @@ pub const FIELDS: &[Field] = &[
     idle("enableProfilingHandler", "", Switch, "true", PROFILING),
     idle("enableDebugFlagsHandler", "", Switch, "true", "the flag --v sets the log level"),
     acts("seccompDefault", "seccomp-default", Switch, "false"),
-    idle("memoryThrottlingFactor", "", Other, "", "containers are not throttled before they reach their memory limits"),
+    acts("memoryThrottlingFactor", "", Other, ""),
+    acts("memoryReservationPolicy", "", Text, "None"),
+    refused("defaultPodSysctls", "", Pairs('='), "", "pods get only the sysctls in their own spec"),
     acts("registerWithTaints", "register-with-taints", Taints, ""),
     acts("registerNode", "register-node", Switch, "true"),
-    refused("tracing", "", Other, "", "no traces are sent"),
+    acts("tracing", "", Other, ""),
     acts("localStorageCapacityIsolation", "local-storage-capacity-isolation", Switch, "true"),
     acts("containerRuntimeEndpoint", "container-runtime-endpoint", Text, "unix:///run/containerd/containerd.sock"),
     acts("imageServiceEndpoint", "image-service-endpoint", Text, ""),

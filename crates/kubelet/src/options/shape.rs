@@ -20,6 +20,8 @@ pub enum Shape {
     Switches,
     /// `key=value:effect`
     Taints,
+    /// `0:memory=1Gi,hugepages-2Mi=4Mi;1:memory=1Gi`
+    Reservations,
     /// `name:value`, where a name may come again.
     Headers,
     /// Whatever the file has.
@@ -68,6 +70,7 @@ impl Shape {
                 entries().map(pair).collect::<Result<Map<_, _>, String>>().map(Value::Object)
             }
             Self::Taints => entries().map(taint).collect(),
+            Self::Reservations => text.split(';').filter(|entry| !entry.trim().is_empty()).map(reservation).collect(),
             Self::Headers => {
                 let mut headers = Map::new();
                 for entry in entries() {
@@ -85,9 +88,10 @@ impl Shape {
         let wrong = |wanted: &str, value: &Value| Err(format!("cannot unmarshal {} into a field of type {wanted}", kind(value)));
         let is_text = |value: &Value| value.is_string();
         match (self, &value) {
-            (_, Value::Null) | (Self::Other | Self::Taints, _) | (Self::Switch, Value::Bool(_)) | (Self::Text, Value::String(_)) => {
-                Ok(value)
-            }
+            (_, Value::Null)
+            | (Self::Other | Self::Taints | Self::Reservations, _)
+            | (Self::Switch, Value::Bool(_))
+            | (Self::Text, Value::String(_)) => Ok(value),
             (Self::Number(least, most) | Self::Count(least, most), Value::Number(number)) => match number.as_i64() {
                 Some(number) if (least..=most).contains(&number) => Ok(value),
                 _ => Err(format!("{number} must be a whole number between {least} and {most}")),
@@ -112,7 +116,7 @@ impl Shape {
     pub fn nothing(self) -> Value {
         match self {
             Self::Text => "".into(),
-            Self::List | Self::Taints => json!([]),
+            Self::List | Self::Taints | Self::Reservations => json!([]),
             Self::Pairs(_) | Self::Switches | Self::Headers => json!({}),
             Self::Switch | Self::Number(..) | Self::Count(..) | Self::Time | Self::Other => Value::Null,
         }
@@ -148,6 +152,11 @@ impl Shape {
 fn time(text: &str) -> Result<String, String> {
     let (sign, length) = text.strip_prefix('-').map_or(("", text), |length| ("-", length));
     Ok(format!("{sign}{}", base::duration::format(base::duration::parse(length)?)))
+}
+
+fn reservation(text: &str) -> Result<Value, String> {
+    let (node, limits) = text.split_once(':').ok_or_else(|| format!("{text:?} must have the form numaNodeID:type=quantity"))?;
+    Ok(json!({"numaNode": Shape::Number(0, i32::MAX.into()).parse(node)?, "limits": Shape::Pairs('=').parse(limits)?}))
 }
 
 fn taint(text: &str) -> Result<Value, String> {

@@ -66,7 +66,10 @@ fn settings_that_could_not_act_are_refused() {
     check("--max-pods=many", "strconv.ParseInt: parsing \"many\": invalid syntax");
     check("--container-log-max-files=1", "must be a whole number between 2 and");
     check("--feature-gates=Nope=true", "unrecognized feature gate: Nope");
-    check("--topology-manager-policy=restricted", "topologyManagerPolicy (--topology-manager-policy): \"restricted\": ");
+    check("--topology-manager-policy=strict", "topologyManagerPolicy: unknown variant `strict`");
+    check("--topology-manager-policy=restricted --topology-manager-scope=node", "\"node\" must be one of");
+    check("--reserved-memory=0:memory=1Gi;memory=1Gi", "must have the form numaNodeID:type=quantity");
+    check("--system-cgroups=/x", "systemCgroups (--system-cgroups): \"/x\": ");
     check("--lock-file=/run/kubelet.lock", "--lock-file=/run/kubelet.lock: ");
     check("--cloud-provider=aws", "use external");
 }

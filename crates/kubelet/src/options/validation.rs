@@ -2,21 +2,24 @@
 
 use std::time::Duration;
 
-use api::features::Features;
+use api::features::{Features, Gate};
 use host::cgroups::Version;
 use host::cpus::CpuSet;
 
-use super::config::{Enforced, KubeletConfiguration, SwapBehavior};
+use super::config::{Enforced, KubeletConfiguration, ReservationPolicy, SwapBehavior};
 
-/// Feature gates that the checks ask for.
-const PERIOD: &str = "CustomCPUCFSQuotaPeriod";
-pub const GATES: &[&str] = &[PERIOD, "GracefulNodeShutdown", "GracefulNodeShutdownBasedOnPodPriority"];
 const ENFORCE: &str = "enforceNodeAllocatable (--enforce-node-allocatable)";
 
 pub fn check(config: &KubeletConfiguration, features: &Features) -> Result<(), String> {
     images(config)?;
     period(config, features)?;
     enforced(config)?;
+    if let Some(factor) = config.memory_throttling_factor.filter(|factor| *factor <= 0.0 || *factor > 1.0) {
+        return Err(format!("memoryThrottlingFactor {factor} must be greater than 0 and less than or equal to 1.0"));
+    }
+    if let Some(tracing) = &config.tracing {
+        tracing.build().map_err(|error| format!("tracing.{error}"))?;
+    }
     shutdown(config, features)
 }
 
@@ -24,6 +27,10 @@ pub fn check(config: &KubeletConfiguration, features: &Features) -> Result<(), S
 pub fn host(config: &KubeletConfiguration, version: Version) -> Result<(), String> {
     if version == Version::V1 && !config.single_process_oom_kill {
         return Err("singleProcessOOMKill must not be explicitly set to false when using cgroup v1".into());
+    }
+    if version == Version::V1 && (config.memory_throttling_factor.is_some() || config.memory_reservation_policy != ReservationPolicy::None)
+    {
+        tracing::warn!("memoryThrottlingFactor and memoryReservationPolicy have no effect on this host: they need cgroup v2");
     }
     if version == Version::V1 && config.memory_swap.swap_behavior == SwapBehavior::LimitedSwap {
         tracing::warn!("pods use no swap on this host: memorySwap.swapBehavior LimitedSwap needs cgroup v2");
@@ -56,8 +63,8 @@ pub fn reserved_cpus(config: &KubeletConfiguration) -> Result<Option<CpuSet>, St
 fn period(config: &KubeletConfiguration, features: &Features) -> Result<(), String> {
     let period = config.cpu_cfs_quota_period;
     let text = format!("cpuCFSQuotaPeriod (--cpu-cfs-quota-period) {}", base::duration::format(period));
-    if period != Duration::from_millis(100) && !features.has(PERIOD) {
-        return Err(format!("{text} requires feature gate {PERIOD}"));
+    if period != Duration::from_millis(100) && !features.has(Gate::CustomCPUCFSQuotaPeriod) {
+        return Err(format!("{text} requires feature gate CustomCPUCFSQuotaPeriod"));
     }
     if !(Duration::from_millis(1)..=Duration::from_secs(1)).contains(&period) {
         return Err(format!("{text} must be between 1ms and 1sec, inclusive"));
@@ -101,10 +108,10 @@ fn shutdown(config: &KubeletConfiguration, features: &Features) -> Result<(), St
     let (all, critical) = (config.shutdown_grace_period, config.shutdown_grace_period_critical_pods);
     let by_priority = config.shutdown_grace_period_by_pod_priority.as_ref().is_some_and(|stages| !stages.is_empty());
     let by_time = !(all.is_zero() && critical.is_zero());
-    if by_time && !features.has("GracefulNodeShutdown") {
+    if by_time && !features.has(Gate::GracefulNodeShutdown) {
         return Err("specifying shutdownGracePeriod or shutdownGracePeriodCriticalPods requires feature gate GracefulNodeShutdown".into());
     }
-    if by_priority && !features.has("GracefulNodeShutdownBasedOnPodPriority") {
+    if by_priority && !features.has(Gate::GracefulNodeShutdownBasedOnPodPriority) {
         return Err("Specifying shutdownGracePeriodByPodPriority requires feature gate GracefulNodeShutdownBasedOnPodPriority".into());
     }
     if by_priority && by_time {
@@ -150,7 +157,12 @@ mod tests {
         };
         check(json!({"imageMaximumGCAge": "3m"}), "");
         check(json!({"imageMaximumGCAge": "2m"}), "imageMaximumGCAge 2m0s must be greater than imageMinimumGCAge 2m0s");
-        check(json!({"cpuCFSQuotaPeriod": "5ms"}), "(--cpu-cfs-quota-period) 5ms requires feature gate CustomCPUCFSQuotaPeriod");
+        check(json!({"tracing": {"samplingRatePerMillion": -1}}), "tracing.samplingRatePerMillion: Invalid value");
+        check(json!({"memoryThrottlingFactor": 2, "featureGates": {"MemoryQoS": true}}), "memoryThrottlingFactor 2 must be");
+        check(
+            json!({"cpuCFSQuotaPeriod": "5ms", "featureGates": {"CustomCPUCFSQuotaPeriod": false}}),
+            "(--cpu-cfs-quota-period) 5ms requires feature gate CustomCPUCFSQuotaPeriod",
+        );
         let gate = json!({"CustomCPUCFSQuotaPeriod": true});
         check(json!({"cpuCFSQuotaPeriod": "5ms", "featureGates": gate}), "");
         check(json!({"cpuCFSQuotaPeriod": "2s", "featureGates": gate}), "2s must be between 1ms and 1sec, inclusive");

@@ -11,6 +11,7 @@ use super::env::Environment;
 use super::{Slot, expand, resources, sandbox_config, security, spec, uid};
 use crate::paths;
 use crate::runtime::labels;
+use crate::runtime::model::Mount;
 use crate::volumes::Mounted;
 
 /// What a container is made from besides its spec.
@@ -233,9 +234,9 @@ const MAX_LOG_BYTES: usize = 2048;
 const MAX_LOG_LINES: usize = 80;
 
 /// A dead container's last words: its message file, or, where its policy says so and it failed, the end of its log.
-pub fn termination_message(annotations: &HashMap<String, String>, mounts: &[(String, String)], exit_code: i32, log_path: &str) -> String {
+pub fn termination_message(annotations: &HashMap<String, String>, mounts: &[Mount], exit_code: i32, log_path: &str) -> String {
     let path = annotations.get(labels::MESSAGE_PATH).map(String::as_str).unwrap_or_default();
-    let host = mounts.iter().find(|(inside, _)| inside == path && !path.is_empty()).map(|(_, host)| host);
+    let host = mounts.iter().find(|mount| mount.container_path == path && !path.is_empty()).map(|mount| &mount.host_path);
     let mut message = host.and_then(|host| read_limited(host, MAX_MESSAGE).ok()).unwrap_or_default();
     let fall_back = annotations.get(labels::MESSAGE_POLICY).map(String::as_str) == Some("FallbackToLogsOnError");
     if message.is_empty() && fall_back && exit_code != 0 {

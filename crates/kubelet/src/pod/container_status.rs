@@ -82,7 +82,7 @@ impl Input<'_> {
             status.state = Some(waiting_state(reason, message));
         }
         self.readiness(container, record, slot, &mut status);
-        status.volume_mounts = mount_statuses(container);
+        status.volume_mounts = mount_statuses(container, record);
         let given = self.resize.given.containers.get(&container.name);
         // Even if empty: clients take its absence to mean that the node cannot resize pods.
         status.resources = record.map(|record| in_use(container, record.is_running().then_some(record), given).unwrap_or_default());
@@ -236,16 +236,19 @@ fn mark_lost(status: &mut ContainerStatus) {
     });
 }
 
-fn mount_statuses(container: &Container) -> Option<Vec<VolumeMountStatus>> {
+fn mount_statuses(container: &Container, record: Option<&ContainerRecord>) -> Option<Vec<VolumeMountStatus>> {
     let mounts = container.volume_mounts.as_ref().filter(|mounts| !mounts.is_empty())?;
     let status = |mount: &api::core::v1::VolumeMount| {
         let read_only = mount.read_only.unwrap_or(false);
+        // Only the runtime knows what became of IfPossible.
+        let mut recursive = record.iter().flat_map(|record| &record.mounts).filter(|made| made.is_recursive_read_only);
+        let is_recursive = mount.recursive_read_only.as_deref() == Some("Enabled")
+            || recursive.any(|made| made.container_path.trim_matches('/') == mount.mount_path.trim_matches('/'));
         VolumeMountStatus {
             name: mount.name.clone(),
             mount_path: mount.mount_path.clone(),
             read_only: Some(true).filter(|_| read_only),
-            recursive_read_only: read_only
-                .then(|| mount.recursive_read_only.clone().filter(|mode| mode == "Enabled").unwrap_or_else(|| "Disabled".into())),
+            recursive_read_only: read_only.then(|| if is_recursive { "Enabled" } else { "Disabled" }.into()),
             ..VolumeMountStatus::default()
         }
     };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::IntOrString;
 use api::core::v1::{ContainerPort, HTTPGetAction, LifecycleHandler};
+use api::release::Release;
 
 use crate::probes::http;
 use crate::runtime::Cri;
@@ -12,7 +13,14 @@ use crate::runtime::Cri;
 const HTTP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a hook in or against the container; the error is its event's text.
-pub async fn run(cri: &Cri, handler: &LifecycleHandler, container_id: &str, pod_ip: &str, ports: &[ContainerPort]) -> Result<(), String> {
+pub async fn run(
+    cri: &Cri,
+    release: Release,
+    handler: &LifecycleHandler,
+    container_id: &str,
+    pod_ip: &str,
+    ports: &[ContainerPort],
+) -> Result<(), String> {
     if let Some(exec) = &handler.exec {
         let answer = cri.exec_sync(container_id, exec.command.clone().unwrap_or_default(), Duration::ZERO).await;
         let answer = answer.map_err(|error| error.to_string())?;
@@ -23,7 +31,7 @@ pub async fn run(cri: &Cri, handler: &LifecycleHandler, container_id: &str, pod_
         return Err(format!("command '{}' exited with {}: {output}", exec.command.clone().unwrap_or_default().join(" "), answer.exit_code));
     }
     if let Some(get) = &handler.http_get {
-        return http_get(get, pod_ip, ports).await;
+        return http_get(release, get, pod_ip, ports).await;
     }
     if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
@@ -33,7 +41,7 @@ pub async fn run(cri: &Cri, handler: &LifecycleHandler, container_id: &str, pod_
 }
 
 /// Unlike for a probe, any answer will do, whatever its status.
-async fn http_get(get: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) -> Result<(), String> {
+async fn http_get(release: Release, get: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) -> Result<(), String> {
     let port = resolve_port(&get.port, ports)?;
     let target = http::Target {
         tls: get.scheme.as_deref().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https")),
@@ -41,7 +49,7 @@ async fn http_get(get: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) ->
         port,
         path: get.path.clone().unwrap_or_default(),
         headers: get.http_headers.clone().unwrap_or_default(),
-        user_agent: "kube-lifecycle/1.36",
+        user_agent: format!("kube-lifecycle/{release}"),
         strict: false,
     };
     http::get(&target, HTTP_TIMEOUT).await.map(drop)
@@ -76,8 +84,8 @@ mod tests {
                 stream.write_all(answer.as_bytes()).await.unwrap();
             }
         });
-        assert_eq!(http_get(&get, "127.0.0.1", &[]).await, Ok(()));
-        assert!(http_get(&get, "127.0.0.1", &[]).await.is_err(), "no answer is a failure");
+        assert_eq!(http_get(Release::DEFAULT, &get, "127.0.0.1", &[]).await, Ok(()));
+        assert!(http_get(Release::DEFAULT, &get, "127.0.0.1", &[]).await.is_err(), "no answer is a failure");
     }
 
     #[test]

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use super::keyring::{Keyring, Login};
 use super::restart::{INITIAL_BACKOFF, MAX_BACKOFF, RestartBackoff};
 use super::{namespace, spec, uid};
+use crate::changes::PULL_SECRET_EVENT_ON_FAILURE_ONLY;
 use crate::context::Context;
 use crate::image_access;
 
@@ -122,7 +123,7 @@ impl Images {
     ) -> Result<Present, Failure> {
         let key = format!("{}_{name}", uid(pod));
         self.check_backoff(context, pod, written, field, &key)?;
-        let logins = logins(context, pod, name).await;
+        let (logins, unusable) = logins(context, pod, name).await;
         let queued = base::clock::monotonic();
         let _slot = match &self.slots {
             Some(slots) => Some(slots.clone().acquire_owned().await.expect("the semaphore is never closed")),
@@ -136,6 +137,9 @@ impl Images {
         let pulled = pull_and_record(context, pod, name, logins, sandbox).await;
         let (took, waited) = (started.elapsed(), queued.elapsed());
         let failed = |text: String| {
+            if context.includes(PULL_SECRET_EVENT_ON_FAILURE_ONLY) {
+                report_secrets(context, pod, &unusable);
+            }
             context.event(pod, Some(field), EventType::Warning, "Failed", format!("Failed to pull image {written:?}: {text}"));
             self.failures.lock().insert(key.clone(), format!("ErrImagePull: {text}"));
             let now = base::clock::unix_ms();
@@ -211,26 +215,36 @@ pub fn with_default_tag(name: &str) -> Option<String> {
     Some(if tag.is_none() && digest.is_none() { format!("{name}:latest") } else { name.to_owned() })
 }
 
-/// The registry credentials for the pod's image, in the order in which they are tried.
-pub async fn logins(context: &Context, pod: &Pod, name: &str) -> Vec<Login> {
-    let mut logins = keyring(context, pod).await.logins(name);
+/// The registry credentials for the pod's image, in the order in which they are tried, and the pull secrets that cannot be used.
+pub async fn logins(context: &Context, pod: &Pod, name: &str) -> (Vec<Login>, Vec<String>) {
+    let (keyring, unusable) = keyring(context, pod).await;
+    if !context.includes(PULL_SECRET_EVENT_ON_FAILURE_ONLY) {
+        report_secrets(context, pod, &unusable);
+    }
+    let mut logins = keyring.logins(name);
     logins.extend(node_keyring(context).await.logins(name));
     logins.extend(context.settings.credentials.logins(pod, name, (&context.objects, &context.tokens)).await);
-    logins
+    (logins, unusable)
+}
+
+fn report_secrets(context: &Context, pod: &Pod, unusable: &[String]) {
+    if !unusable.is_empty() {
+        let note =
+            format!("Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.", unusable.join(", "));
+        context.event(pod, None, EventType::Warning, "FailedToRetrieveImagePullSecret", note);
+    }
 }
 
 /// The logins of the pod's pull secrets. A secret that cannot be used is reported and left out: the registry may not ask for it.
-async fn keyring(context: &Context, pod: &Pod) -> Keyring {
-    let mut keyring = Keyring::default();
+async fn keyring(context: &Context, pod: &Pod) -> (Keyring, Vec<String>) {
+    let (mut keyring, mut unusable) = (Keyring::default(), Vec::new());
     for reference in spec(pod).image_pull_secrets.iter().flatten() {
         let secret = context.objects.secret(namespace(pod), &reference.name).await.map_err(|error| error.to_string());
         let Err(cause) = secret.and_then(|secret| keyring.add(&secret)) else { continue };
-        let note =
-            format!("Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.", reference.name);
-        context.event(pod, None, EventType::Warning, "FailedToRetrieveImagePullSecret", note);
+        unusable.push(reference.name.clone());
         tracing::warn!(pod = super::described(pod), secret = reference.name, cause, "cannot use an image pull secret");
     }
-    keyring
+    (keyring, unusable)
 }
 
 /// The node's own registry credentials. They are read for each pull, so that a change needs no restart.

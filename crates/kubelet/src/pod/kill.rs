@@ -42,7 +42,7 @@ pub async fn container(context: &Context, pod: &Pod, ip: &str, record: &Containe
     let started = base::clock::monotonic();
     report_killing(context, pod, record, message);
     let hook_failed = |record: &ContainerRecord, cause: &str| report_hook_failure(context, pod, record, cause);
-    let termination = Termination { cri: &context.cri, ip, grace, hook_failed: &hook_failed };
+    let termination = Termination { cri: &context.cri, release: context.release(), ip, grace, hook_failed: &hook_failed };
     termination.pre_stop(record).await;
     termination.signal(record, started).await.map_err(|error| error.to_string())
 }
@@ -62,6 +62,8 @@ fn report_hook_failure(context: &Context, pod: &Pod, record: &ContainerRecord, c
 /// The termination sequence of a pod's containers. It needs only the container runtime, so it also works without a kubelet.
 pub struct Termination<'a> {
     pub cri: &'a Cri,
+    /// For the user agent of HTTP hooks.
+    pub release: api::release::Release,
     pub ip: &'a str,
     pub grace: i64,
     /// Receives the container and the cause. The termination continues.
@@ -94,7 +96,7 @@ impl Termination<'_> {
         let ports: Vec<ContainerPort> =
             record.annotations.get(labels::PORTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         let limit = Duration::from_secs(self.grace.unsigned_abs());
-        match tokio::time::timeout(limit, hooks::run(self.cri, &handler, &record.id, self.ip, &ports)).await {
+        match tokio::time::timeout(limit, hooks::run(self.cri, self.release, &handler, &record.id, self.ip, &ports)).await {
             Ok(Ok(())) => {}
             Ok(Err(cause)) => (self.hook_failed)(record, &cause),
             Err(_) => tracing::warn!(container = record.name, id = record.id, "the preStop hook outlived the grace period"),
@@ -131,7 +133,8 @@ pub async fn pod(context: &Context, pod: &Pod, runtime: &RuntimePod, grace: i64)
         report_killing(context, pod, record, "");
     }
     let hook_failed = |record: &ContainerRecord, cause: &str| report_hook_failure(context, pod, record, cause);
-    let termination = Termination { cri: &context.cri, ip: hook_address(runtime), grace, hook_failed: &hook_failed };
+    let termination =
+        Termination { cri: &context.cri, release: context.release(), ip: hook_address(runtime), grace, hook_failed: &hook_failed };
     // A force-deleted pod that a new kubelet finds has no spec.
     let order = if pod.spec.is_some() { StopOrder::of(pod) } else { StopOrder::load(&context.settings.root_dir, super::uid(pod)) };
     termination.containers(runtime, &order.sidecars).await.map_err(|error| error.to_string())?;

@@ -9,6 +9,7 @@ mod env_file;
 pub mod expand;
 pub mod features;
 pub mod fields;
+pub mod gated;
 pub mod hooks;
 pub mod images;
 pub mod keyring;

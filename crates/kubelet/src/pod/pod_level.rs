@@ -12,6 +12,11 @@ use super::spec;
 
 type List = BTreeMap<String, Quantity>;
 
+/// An empty `spec.resources` does not count.
+pub fn is_set(pod: &Pod) -> bool {
+    spec(pod).resources.iter().flat_map(|resources| [&resources.requests, &resources.limits]).flatten().any(|list| !list.is_empty())
+}
+
 /// The container with the pod's limits where it has none. Language runtimes size themselves by their own cgroup, not by its parent.
 pub fn inherit<'a>(pod: Option<&ResourceRequirements>, container: &'a Container) -> Cow<'a, Container> {
     let mut out = Cow::Borrowed(container);

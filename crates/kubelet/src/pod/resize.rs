@@ -242,7 +242,7 @@ mod tests {
             cpu_quota_us: quota,
             cpu_period_us: 100_000,
             memory_bytes: memory,
-            pids: None,
+            ..Limits::default()
         };
         let (now, next) = (limits(Some(10), Some(500), 100), limits(Some(20), Some(400), 200));
         assert_eq!(Resource::Memory.limits(&now, &next, true).memory_bytes, Some(20));

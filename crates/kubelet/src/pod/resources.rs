@@ -21,6 +21,8 @@ type List = BTreeMap<String, Quantity>;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     pub memory_capacity: i64,
+    pub memory_allocatable: i64,
+    pub memory_qos: Option<crate::cgroups::memory_qos::MemoryQos>,
     /// The microseconds that CPU quotas are counted in; none if CPU limits are not enforced.
     pub cpu_period_us: Option<i64>,
     /// cgroup v2, of which the runtime takes single files.
@@ -55,7 +57,12 @@ pub fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a Quantity> {
 
 /// `Guaranteed`, `Burstable` or `BestEffort` (pkg/apis/core/v1/helper/qos).
 pub fn qos(pod: &Pod) -> &'static str {
-    if let Some(resources) = spec(pod).resources.as_ref().filter(|resources| resources.requests.is_some() || resources.limits.is_some()) {
+    // The class is immutable, and releases differ in how they compute it.
+    let stored = super::api_status(pod).qos_class.as_deref().filter(|_| !super::is_static(pod));
+    if let Some(class) = ["Guaranteed", "Burstable", "BestEffort"].into_iter().find(|class| stored == Some(class)) {
+        return class;
+    }
+    if let Some(resources) = spec(pod).resources.as_ref().filter(|_| super::pod_level::is_set(pod)) {
         return class([resources].into_iter());
     }
     let none = ResourceRequirements::default();
@@ -143,6 +150,7 @@ pub fn to_cri(pod: &Pod, container: &Container, rules: &Rules) -> pb::LinuxConta
     if rules.unified && rules.ends_whole {
         out.unified.insert("memory.oom.group".into(), "1".into());
     }
+    out.unified.extend(rules.memory_qos.into_iter().flat_map(|own| own.of_container(pod, container, rules.memory_allocatable)));
     match rules.swap {
         Some(whole) if rules.unified => _ = out.unified.insert("memory.swap.max".into(), swap(pod, container, rules, whole).to_string()),
         // Memory and swap together; without a limit of memory there is none of swap.
@@ -331,5 +339,13 @@ mod tests {
             "containers": [{"name": "a", "resources": {"requests": {"cpu": "1"}}}]}}))
         .unwrap();
         assert_eq!(pod_request_milli(&pod, "cpu"), 2100);
+    }
+
+    #[test]
+    fn empty_pod_level_resources_do_not_decide_the_class() {
+        let spec = serde_json::json!({"resources": {"limits": {}}, "containers": [{"name": "a", "resources": {"requests": {"cpu": "1"}}}]});
+        let class =
+            |stored: Option<&str>| qos(&serde_json::from_value(serde_json::json!({"spec": spec, "status": {"qosClass": stored}})).unwrap());
+        assert_eq!([None, Some("BestEffort")].map(class), ["Burstable", "BestEffort"]);
     }
 }

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use api::core::v1::{Container, Pod, VolumeMount};
+use api::features::Gate;
 use client::EventType;
 use container_api::cri as pb;
 
@@ -68,6 +69,9 @@ pub async fn runtime_handler(context: &Context, pod: &Pod) -> Result<String, Str
 async fn user_namespace(context: &Context, pod: &Pod) -> Result<Option<pb::UserNamespace>, String> {
     if spec(pod).host_users != Some(false) {
         return Ok(None);
+    }
+    if !context.has(Gate::UserNamespacesSupport) {
+        return Err("the feature gate \"UserNamespacesSupport\" is disabled: can't set spec.HostUsers".into());
     }
     let handler = runtime_handler(context, pod).await?;
     let features = Features::ask(&context.cri, &handler).await.map_err(|error| error.to_string())?;
@@ -162,7 +166,7 @@ async fn post_start(
     let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.as_ref()) else { return Ok(()) };
     let ip = place.pod_ips.first().map(String::as_str).unwrap_or_default();
     let ports = container.ports.as_deref().unwrap_or_default();
-    let Err(cause) = hooks::run(&context.cri, handler, id, ip, ports).await else { return Ok(()) };
+    let Err(cause) = hooks::run(&context.cri, context.release(), handler, id, ip, ports).await else { return Ok(()) };
     tracing::warn!(pod = described(pod), container = container.name, cause, "the postStart hook failed");
     context.event(pod, Some(field), EventType::Warning, "FailedPostStartHook", "PostStartHook failed");
     context.event(pod, Some(field), EventType::Normal, "Killing", "FailedPostStartHook");
@@ -180,6 +184,7 @@ async fn configure(
     place: &RunningSandbox<'_>,
     image: Present,
 ) -> Result<pb::ContainerConfig, String> {
+    super::fields::check_mounts(container)?;
     security::verify_non_root(pod, container, image.uid, &image.user)?;
     let machine = context.machine.read().clone();
     let host_network = spec(pod).host_network.unwrap_or(false);
@@ -217,6 +222,7 @@ async fn configure(
     };
     let (mut config, jobs) = container_config::make(pod, container, slot, env, &config_context)?;
     crate::cpus::add(context, pod, &container.name, &mut config);
+    context.memory.pin(pod, &container.name, &mut config);
     crate::claims::add(context, pod, container, &mut config);
     crate::devices::add(context, pod, &container.name, &mut config).await?;
     let _shield = context.shields.raise(uid(pod)).await;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use api::core::v1::Pod;
 use parking_lot::{Mutex, RwLock};
+use serve::traces::{Kind, Scalar};
 use tokio::sync::{Notify, watch};
 
 use super::container_status::{Input, Reasons};
@@ -320,15 +321,22 @@ impl Worker {
             self.phase = Phase::Terminating;
         }
         match self.phase {
-            Phase::Syncing => self.sync(pod).await,
-            Phase::Terminating => self.terminate(&desired).await,
-            Phase::Terminated => self.clean_up(&desired).await,
+            Phase::Syncing => self.span("syncPod", pod).scope(self.sync(pod)).await,
+            Phase::Terminating => self.span("syncTerminatingPod", pod).scope(self.terminate(&desired)).await,
+            Phase::Terminated => self.span("syncTerminatedPod", pod).scope(self.clean_up(&desired)).await,
             Phase::Finished if desired.removed || pod.metadata.deletion_timestamp.is_some() => {
                 self.phase = Phase::Terminated;
                 Next::Again
             }
             Phase::Finished => Next::Wait(Duration::from_secs(3600)),
         }
+    }
+
+    fn span(&self, name: &str, pod: &Pod) -> crate::traces::Active {
+        let mut span = self.context.traces.root(Kind::Internal, name);
+        let attributes = [("k8s.pod.uid", uid(pod)), ("k8s.pod.name", super::name(pod)), ("k8s.namespace.name", super::namespace(pod))];
+        span.describe(|span| span.attributes.extend(attributes.map(|(key, value)| (key, Scalar::Text(value.into())))));
+        span
     }
 
     fn must_stop(&mut self, desired: &Desired) -> bool {
@@ -405,6 +413,7 @@ impl Worker {
         let node = NodeView { host_ips: &host_ips, now: super::api_now() };
         let mut status = generate(&input, self.verdict.as_ref(), &node);
         self.add_device_health(pod, &mut status);
+        super::gated::status(&mut status, runtime, &self.context.settings.features);
         let phase = status.phase.clone().unwrap_or_default();
         // A terminal phase releases the pod's resources and claims to other pods. Controllers also start a replacement, which would be a second writer.
         let is_busy = runtime.has_running() || self.context.claims.needs_unprepare(uid(pod));

@@ -23,8 +23,8 @@ struct CheckResponse {
 
 const SERVING: i32 = 1;
 
-pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> Outcome {
-    match tokio::time::timeout(timeout, ask(host, port, service)).await {
+pub async fn check(host: &str, port: i32, service: &str, user_agent: String, timeout: Duration) -> Outcome {
+    match tokio::time::timeout(timeout, ask(host, port, service, user_agent)).await {
         Ok(Ok(SERVING)) => Outcome::Success,
         Ok(Ok(status)) => Outcome::Failure(format!("service unhealthy (responded with {:?})", name(status))),
         Ok(Err(cause)) => Outcome::Failure(cause),
@@ -43,10 +43,10 @@ fn name(status: i32) -> &'static str {
     }
 }
 
-async fn ask(host: &str, port: i32, service: &str) -> Result<i32, String> {
+async fn ask(host: &str, port: i32, service: &str, user_agent: String) -> Result<i32, String> {
     let bracketed = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let endpoint = Endpoint::from_shared(format!("http://{bracketed}:{port}")).map_err(|error| error.to_string())?;
-    let endpoint = endpoint.user_agent("kube-probe/1.36").map_err(|error| error.to_string())?;
+    let endpoint = endpoint.user_agent(user_agent).map_err(|error| error.to_string())?;
     let address = format!("{bracketed}:{port}");
     let dial: wire::Dial = Box::new(move || {
         let address = address.clone();
@@ -80,6 +80,6 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = i32::from(listener.local_addr().unwrap().port());
         drop(listener);
-        assert!(matches!(check("127.0.0.1", port, "", Duration::from_secs(2)).await, Outcome::Failure(_)));
+        assert!(matches!(check("127.0.0.1", port, "", "test".into(), Duration::from_secs(2)).await, Outcome::Failure(_)));
     }
 }

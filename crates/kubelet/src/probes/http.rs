@@ -21,7 +21,7 @@ pub struct Target {
     pub port: u16,
     pub path: String,
     pub headers: Vec<HTTPHeader>,
-    pub user_agent: &'static str,
+    pub user_agent: String,
     /// The kubelet itself believes the answer: the server shows a certificate of an authority that this machine knows, and the body comes whole or not at all.
     pub strict: bool,
 }
@@ -60,7 +60,7 @@ pub async fn get(target: &Target, timeout: Duration) -> Result<Answer, String> {
 
 async fn download(target: &Target, request: Request<Bytes>, timeout: Duration) -> Result<Answer, Cause> {
     let redirects = if target.tls { Redirects::HttpsOnly } else { Redirects::Any };
-    let client = Client::builder(target.user_agent).redirects(redirects).timeout(timeout).build();
+    let client = Client::builder(&target.user_agent).redirects(redirects).timeout(timeout).build();
     let response = client.fetch(request, MAX_STRICT_BODY).await.map_err(|error| error.cause)?;
     Ok(Answer { status: response.status().as_u16(), body: String::from_utf8_lossy(response.body()).into_owned() })
 }
@@ -84,7 +84,7 @@ async fn probe(request: Request<Bytes>, timeout: Duration) -> Result<Answer, Cau
 fn request(target: &Target) -> http::Result<Request<Bytes>> {
     let mut builder = Request::get(target.url());
     let host = builder.uri_ref().and_then(|uri| uri.authority()).map(ToString::to_string).unwrap_or_default();
-    for (name, value) in [("host", host.as_str()), ("user-agent", target.user_agent), ("accept", "*/*")] {
+    for (name, value) in [("host", host.as_str()), ("user-agent", target.user_agent.as_str()), ("accept", "*/*")] {
         if !target.headers.iter().any(|header| header.name.eq_ignore_ascii_case(name)) {
             builder = builder.header(name, value);
         }
@@ -111,7 +111,7 @@ mod tests {
             port: 80,
             path: path.into(),
             headers: vec![],
-            user_agent: "kube-probe/1.36",
+            user_agent: "kube-probe/1.36".into(),
             strict: false,
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::{Container, ExecAction, Pod, Probe};
+use api::features::Gate;
 use client::EventType;
 
 use super::{Kind, http};
@@ -118,8 +119,10 @@ async fn attempt(job: &Job) -> Outcome {
     let timeout = seconds(job.probe.timeout_seconds, 1);
     let ports = job.container.ports.as_deref().unwrap_or_default();
     if let Some(exec) = &job.probe.exec {
+        let timeout = if job.context.has(Gate::ExecProbeTimeout) { timeout } else { Duration::ZERO };
         return exec_probe(job, command(&job.container, exec), timeout).await;
     }
+    let user_agent = format!("kube-probe/{}", job.context.release());
     if let Some(get) = &job.probe.http_get {
         let port = match resolve_port(&get.port, ports) {
             Ok(port) => port,
@@ -131,7 +134,7 @@ async fn attempt(job: &Job) -> Outcome {
             port,
             path: get.path.clone().unwrap_or_default(),
             headers: get.http_headers.clone().unwrap_or_default(),
-            user_agent: "kube-probe/1.36",
+            user_agent,
             strict: false,
         };
         return http::get(&target, timeout).await.map_or_else(Outcome::Failure, |answer| by_status(answer.status, &answer.body));
@@ -144,7 +147,7 @@ async fn attempt(job: &Job) -> Outcome {
         };
     }
     if let Some(action) = &job.probe.grpc {
-        return grpc::check(&job.pod_ip, action.port, action.service.as_deref().unwrap_or_default(), timeout).await;
+        return grpc::check(&job.pod_ip, action.port, action.service.as_deref().unwrap_or_default(), user_agent, timeout).await;
     }
     Outcome::Errored(format!("missing probe handler for {}:{}", crate::pod::described(&job.pod), job.container.name))
 }

@@ -16,7 +16,11 @@ pub trait Call: Message {
 }
 
 pub async fn ask<C: Call>(channel: &Channel, request: C) -> Result<Response<C::Answer>, Status> {
-    wire::unary(&mut ready(channel).await?, Request::new(request), PathAndQuery::from_static(C::PATH)).await
+    let mut request = Request::new(request);
+    let mut span = crate::traces::Active::grpc_call(C::PATH, request.metadata_mut());
+    let answer = wire::unary(&mut ready(channel).await?, request, PathAndQuery::from_static(C::PATH)).await;
+    span.describe(|span| span.has_failed = answer.is_err());
+    answer
 }
 
 pub(crate) async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
@@ -37,6 +41,7 @@ macro_rules! calls {
 calls! {
     RuntimeService:
     Attach(AttachRequest) -> AttachResponse,
+    CheckpointContainer(CheckpointContainerRequest) -> CheckpointContainerResponse,
     ContainerStatus(ContainerStatusRequest) -> ContainerStatusResponse,
     CreateContainer(CreateContainerRequest) -> CreateContainerResponse,
     Exec(ExecRequest) -> ExecResponse,

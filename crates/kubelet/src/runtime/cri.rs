@@ -269,6 +269,14 @@ impl Cri {
         Ok(())
     }
 
+    /// Writes an archive of the running container to `location`. With 0 seconds, the usual timeout applies.
+    pub async fn checkpoint_container(&self, id: &str, location: String, seconds: u32) -> Result<(), CriError> {
+        let limit = if seconds == 0 { self.timeout } else { Duration::from_secs(seconds.into()) };
+        let message = pb::CheckpointContainerRequest { container_id: id.to_owned(), location, timeout: limit.as_secs().cast_signed() };
+        self.call("checkpoint_container", limit, ask(&self.runtime, message)).await?;
+        Ok(())
+    }
+
     pub async fn reopen_log(&self, id: &str) -> Result<(), CriError> {
         let message = pb::ReopenContainerLogRequest { container_id: id.to_owned() };
         self.call("reopen_container_log", self.timeout, ask(&self.runtime, message)).await?;

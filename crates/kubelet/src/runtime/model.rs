@@ -25,6 +25,13 @@ impl From<pb::ContainerState> for State {
     }
 }
 
+#[derive(Clone, Debug)]
+pub struct Mount {
+    pub container_path: String,
+    pub host_path: String,
+    pub is_recursive_read_only: bool,
+}
+
 /// One container, living or dead. Times are Unix nanoseconds, 0 when it has not happened.
 #[derive(Clone, Debug)]
 pub struct ContainerRecord {
@@ -45,7 +52,7 @@ pub struct ContainerRecord {
     pub message: String,
     pub log_path: String,
     pub annotations: HashMap<String, String>,
-    pub mounts: Vec<(String, String)>,
+    pub mounts: Vec<Mount>,
     pub user: Option<pb::LinuxContainerUser>,
     /// What it may use at the moment; containerd 1.6 does not tell.
     pub resources: Option<pb::LinuxContainerResources>,
@@ -74,7 +81,15 @@ impl ContainerRecord {
             message: status.message,
             log_path: status.log_path,
             annotations: status.annotations,
-            mounts: status.mounts.into_iter().map(|mount| (mount.container_path, mount.host_path)).collect(),
+            mounts: status
+                .mounts
+                .into_iter()
+                .map(|mount| Mount {
+                    container_path: mount.container_path,
+                    host_path: mount.host_path,
+                    is_recursive_read_only: mount.recursive_read_only,
+                })
+                .collect(),
             user: status.user.and_then(|user| user.linux),
             resources: status.resources.and_then(|resources| resources.linux),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::authentication::v1::{TokenReview, TokenReviewSpec};
 use api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
+use api::features::{Features, Gate as FeatureGate};
 use client::{Api, Client};
 use http::{HeaderMap, Method};
 use kube::api::PostParams;
@@ -54,7 +55,7 @@ pub struct Gate {
     node: String,
     ca_file: Option<PathBuf>,
     roots: RwLock<Option<ClientRoots>>,
-    streams_need_create: bool,
+    features: Features,
     webhook_tokens: bool,
     webhook_access: bool,
     anonymous: bool,
@@ -75,7 +76,7 @@ impl Gate {
             node: settings.node_name.clone(),
             ca_file,
             roots,
-            streams_need_create: settings.streams_need_create,
+            features: settings.features.clone(),
             webhook_tokens: authentication.webhook.enabled,
             webhook_access: authorization.mode == Mode::Webhook,
             anonymous: authentication.anonymous.enabled,
@@ -102,8 +103,9 @@ impl Gate {
         if !self.webhook_access {
             return Ok(user.name);
         }
-        let verb = if self.streams_need_create && is_stream(path) { "create" } else { verb(method) };
-        let subresources = subresources(path);
+        let streams_need_create = !crate::changes::is_turned_off(&self.features, FeatureGate::AuthorizePodWebsocketUpgradeCreatePermission);
+        let verb = if streams_need_create && is_stream(path) { "create" } else { verb(method) };
+        let subresources = subresources(path, self.features.has(FeatureGate::KubeletFineGrainedAuthz));
         for subresource in subresources {
             if self.allowed(&user, verb, subresource).await? {
                 return Ok(user.name);
@@ -217,7 +219,7 @@ fn verb(method: &Method) -> &'static str {
 }
 
 /// The subresources of `nodes` that open a path; one is enough (KEP-2862, fine-grained kubelet authorization).
-fn subresources(path: &str) -> &'static [&'static str] {
+fn subresources(path: &str, is_fine_grained: bool) -> &'static [&'static str] {
     let below = |root: &str| path == root || path.strip_prefix(root).is_some_and(|rest| rest.starts_with('/'));
     if below("/stats") {
         &["stats"]
@@ -227,6 +229,12 @@ fn subresources(path: &str) -> &'static [&'static str] {
         &["log"]
     } else if below("/checkpoint") {
         &["checkpoint"]
+    } else if below("/statusz") {
+        &["statusz"]
+    } else if below("/flagz") {
+        &["configz"]
+    } else if !is_fine_grained {
+        &["proxy"]
     } else if below("/pods") || below("/runningpods") {
         &["pods", "proxy"]
     } else if below("/healthz") {
@@ -244,13 +252,15 @@ mod tests {
 
     #[test]
     fn what_a_path_asks_for() {
-        let check = |path: &str, expected: &[&str]| assert_eq!(subresources(path), expected, "{path}");
+        let check = |path: &str, expected: &[&str]| assert_eq!(subresources(path, true), expected, "{path}");
         check("/stats/summary", &["stats"]);
         check("/metrics/cadvisor", &["metrics"]);
         check("/metricsx", &["proxy"]);
         check("/pods", &["pods", "proxy"]);
         check("/exec/default/p/c", &["proxy"]);
         check("/", &["proxy"]);
+        check("/flagz", &["configz"]);
+        assert_eq!(["/pods", "/statusz"].map(|path| subresources(path, false)), [["proxy"], ["statusz"]]);
     }
 
     #[test]

@@ -27,6 +27,7 @@ struct Subject<'s> {
     at_ms: i64,
     cpu: &'s Value,
     memory: &'s Value,
+    io: &'s Value,
     started: f64,
     counts: GroupCounts,
 }
@@ -68,6 +69,7 @@ pub fn text(summary: &Summary, groups: &Groups) -> String {
         at_ms: summary.at_ms,
         cpu: &summary.node["cpu"],
         memory: &summary.node["memory"],
+        io: &summary.node["io"],
         started: 0.0,
         counts: groups.counts("/"),
     }];
@@ -78,6 +80,7 @@ pub fn text(summary: &Summary, groups: &Groups) -> String {
     let mut out = String::new();
     use_of(&subjects, &mut out);
     waits_of(&subjects, &mut out);
+    pressure_of(&subjects, &mut out);
     disks_of(&subjects, &mut out);
     bounds_of(&subjects, &mut out);
     counts_of(&subjects, &mut out);
@@ -97,6 +100,7 @@ fn within(pod: &PodUse) -> Subject<'_> {
         at_ms: pod.at_ms,
         cpu: &pod.cpu,
         memory: &pod.memory,
+        io: &pod.io,
         started: 0.0,
         counts: GroupCounts::default(),
     }
@@ -115,6 +119,7 @@ fn of_container<'s>(pod: &'s PodUse, container: &'s Use, groups: &Groups) -> Sub
         at_ms: container.at_ms,
         cpu: &container.cpu,
         memory: &container.memory,
+        io: &container.io,
         started: container.started_ns as f64 / 1e9,
         counts: group.as_deref().map(|group| groups.counts(group)).unwrap_or_default(),
         id: group.unwrap_or_default(),
@@ -164,6 +169,18 @@ fn waits_of(subjects: &[Subject<'_>], out: &mut String) {
     each(out, "container_cpu_cfs_throttled_periods_total", COUNTER, help, subjects, limited(|c| c.throttled_periods as f64));
     let help = "Total time duration the container has been throttled.";
     each(out, "container_cpu_cfs_throttled_seconds_total", COUNTER, help, subjects, limited(|c| seconds(c.throttled_ns)));
+}
+
+fn pressure_of(subjects: &[Subject<'_>], out: &mut String) {
+    for (index, resource) in ["cpu", "memory", "io"].into_iter().enumerate() {
+        for (state, line, tasks) in [("stalled", "full", "all"), ("waiting", "some", "some")] {
+            let (name, help) = (
+                format!("container_pressure_{resource}_{state}_seconds_total"),
+                format!("Seconds in which {tasks} tasks waited for {resource}"),
+            );
+            each(out, &name, COUNTER, &help, subjects, |s| Some([s.cpu, s.memory, s.io][index]["psi"][line]["total"].as_f64()? / 1e6));
+        }
+    }
 }
 
 fn bounds_of(subjects: &[Subject<'_>], out: &mut String) {

@@ -138,6 +138,11 @@ impl Groups {
         root.join(path.trim_start_matches('/'))
     }
 
+    /// A file that only cgroup v2 has.
+    pub fn unified_file(&self, path: &str, name: &str) -> Option<String> {
+        self.is_unified.then(|| std::fs::read_to_string(self.folder("", path).join(name)).ok())?
+    }
+
     /// The groups right below this one.
     fn below(&self, path: &str) -> Vec<String> {
         let entries = std::fs::read_dir(self.folder("memory", path)).into_iter().flatten().filter_map(Result::ok);

@@ -11,7 +11,7 @@ pub const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// Imports images. CRI has no call for that, so the process that embeds the kubelet supplies it.
 pub trait ImageReceiver: std::fmt::Debug + Send + Sync {
-    /// `path`: the segments after `/images`.
+    /// `path`: the segments after `/images`, or all of them for `/lifecycle`.
     fn handle<'a>(&'a self, path: &'a [&'a str], body: Bytes) -> base::Boxed<'a, (StatusCode, String)>;
 }
 

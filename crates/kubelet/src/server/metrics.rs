@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::stats::Summary;
 use super::volumes::{self, VolumeUse};
 use crate::context::Context;
-use crate::node::info::{KUBELET_VERSION, architecture};
 use crate::pod::worker::Shared;
 use crate::pods::Workers;
 
@@ -64,14 +63,8 @@ pub fn own(context: &Context, workers: &Workers, claimed: &[VolumeUse]) -> Strin
         "The node's name. The count is always 1.",
         &[(label("node", &context.settings.node_name), 1.0)],
     );
-    let build = labels(&[("git_version", KUBELET_VERSION), ("platform", &format!("linux/{}", architecture()))]);
-    family(&mut out, "kubernetes_build_info", Kind::GAUGE, "The version of this component.", &[(build, 1.0)]);
     context.cri.meters.write(&mut out);
     family(&mut out, "volume_manager_total_volumes", Kind::GAUGE, "Number of volumes in Volume Manager", &volumes_of(context, &all));
-    out.push_str(&client::metrics::text());
-    out.push_str(&base::process::text());
-    let tasks = tokio::runtime::Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks());
-    family(&mut out, "go_goroutines", Kind::GAUGE, "Live async tasks", &[(Labels::new(), tasks as f64)]);
     volumes::metrics(claimed, &mut out);
     out
 }
@@ -122,15 +115,22 @@ fn use_of(summary: &Summary, out: &mut String) {
     let mut node_swap = gauge("node_swap_usage_bytes", "Current swap usage of the node in bytes. Reported only on non-windows systems");
     let mut pod_cpu = counter("pod_cpu_usage_seconds_total", "Cumulative cpu time consumed by the pod in core-seconds");
     let mut pod_memory = gauge("pod_memory_working_set_bytes", "Current working set of the pod in bytes");
+    let mut pod_swap = gauge("pod_swap_usage_bytes", "Swap in use by the pod");
+    let mut container_swap = gauge("container_swap_usage_bytes", "Swap in use by the container");
+    let mut swap_limit = gauge("container_swap_limit_bytes", "Swap that the container may use");
     let seconds = |cpu: &Value| number(&cpu["usageCoreNanoSeconds"]) / 1e9;
     for pod in &summary.pods {
         let of_pod = labels(&[("namespace", &pod.namespace), ("pod", &pod.name)]);
         pod_cpu.add_at(&of_pod, seconds(&pod.cpu), pod.at_ms);
         pod_memory.add_at(&of_pod, number(&pod.memory["workingSetBytes"]), pod.at_ms);
+        pod_swap.add_at(&of_pod, number(&pod.swap["swapUsageBytes"]), pod.at_ms);
         for container in &pod.containers {
             let of_container = labels(&[("container", &container.name), ("namespace", &pod.namespace), ("pod", &pod.name)]);
             container_cpu.add_at(&of_container, seconds(&container.cpu), container.at_ms);
             container_memory.add_at(&of_container, number(&container.memory["workingSetBytes"]), container.at_ms);
+            let swapped = number(&container.swap["swapUsageBytes"]);
+            container_swap.add_at(&of_container, swapped, container.at_ms);
+            swap_limit.add_at(&of_container, swapped + number(&container.swap["swapAvailableBytes"]), container.at_ms);
             if container.started_ns > 0 {
                 started.add(&of_container, container.started_ns as f64 / 1e9);
             }
@@ -139,7 +139,19 @@ fn use_of(summary: &Summary, out: &mut String) {
     node_cpu.add_at(&[], seconds(&summary.node["cpu"]), summary.at_ms);
     node_memory.add_at(&[], number(&summary.node["memory"]["workingSetBytes"]), summary.at_ms);
     node_swap.add_at(&[], number(&summary.node["swap"]["swapUsageBytes"]), summary.at_ms);
-    for family in [container_cpu, container_memory, started, node_cpu, node_memory, node_swap, pod_cpu, pod_memory] {
+    for family in [
+        container_cpu,
+        container_memory,
+        started,
+        swap_limit,
+        container_swap,
+        node_cpu,
+        node_memory,
+        node_swap,
+        pod_cpu,
+        pod_memory,
+        pod_swap,
+    ] {
         family.write(out);
     }
 }

@@ -4,6 +4,7 @@ pub mod answers;
 pub mod attach;
 pub mod auth;
 mod cadvisor;
+mod checkpoint;
 pub(crate) mod counters;
 pub mod images;
 pub mod logs;
@@ -18,6 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::features::Gate as FeatureGate;
 use base::Boxed;
 use connections::{Connection, Pool, TrackedBody, TrackedStream};
 use futures::FutureExt;
@@ -29,6 +31,7 @@ use hyper_util::server::conn::auto::Builder;
 use pki::tls::{ClientAuth, ServingCertificate};
 use rustls::server::ResolvesServerCert;
 use rustls_pki_types::CertificateDer;
+use serve::traces;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
@@ -163,10 +166,12 @@ impl Server {
             let context = self.context.clone();
             tasks.spawn_restarting("serving-certificate", move || serving::run(context.clone(), requested.clone()));
         }
-        if let Some(files) = self.files.clone() {
+        if let Some(files) = self.files.clone().filter(|_| self.context.has(FeatureGate::ReloadKubeletServerCertificateFile)) {
             tasks.spawn_critical("serving-certificate-files", follow(files));
         }
-        tasks.spawn_critical("client-ca-file", follow_client_ca(self.gate.clone()));
+        if !crate::changes::is_turned_off(&self.context.settings.features, FeatureGate::ReloadKubeletClientCAFile) {
+            tasks.spawn_critical("client-ca-file", follow_client_ca(self.gate.clone()));
+        }
         tasks.spawn_critical("server", self.accept(listeners.main));
     }
 
@@ -207,7 +212,14 @@ impl Server {
         match self.gate.check(chain, request.headers(), request.method(), &path).await {
             Ok(user) => {
                 connection.authenticated_as(&user);
-                self.routes.answer(request).await
+                let (method, link) = (request.method().clone(), traces::Context::of(request.headers()));
+                let mut span = self.context.traces.root(traces::Kind::Server, path.split('/').nth(1).unwrap_or_default());
+                let response = span.scope(self.routes.answer(request)).await;
+                span.describe(|span| {
+                    span.link = link;
+                    span.set_http(&method, response.status());
+                });
+                response
             }
             Err(Refusal::Unauthorized) => answers::text(StatusCode::UNAUTHORIZED, "Unauthorized"),
             Err(Refusal::Forbidden(cause)) => answers::text(StatusCode::FORBIDDEN, &cause),
@@ -248,5 +260,28 @@ async fn serve_openly(listener: TcpListener, routes: Arc<Routes>, paths: &'stati
         };
         let serving = talk(Box::new(stream), connection.clone(), Box::new(answer)).boxed();
         routes.spawn(async move { _ = connection.run(serving).await });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replaced_serving_certificate_is_reloaded() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = crate::Options { cert_dir: Some(directory.path().into()), ..Default::default() }.resolve().unwrap();
+        let (files, path) = (certificate(&settings, &[]).unwrap(), directory.path().join("kubelet.crt"));
+        let acceptor = TlsAcceptor::from(Arc::new(pki::tls::server_config(files.clone(), ClientAuth::Request).unwrap()));
+        std::fs::remove_file(&path).unwrap();
+        certificate(&settings, &["127.0.0.1".into()]).unwrap();
+        let client = pki::tls::client_config(&std::fs::read_to_string(path).unwrap(), None).unwrap();
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(client));
+        for is_new in [false, true] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (connected, _) = tokio::join!(connector.connect("127.0.0.1".try_into().unwrap(), near), acceptor.accept(far));
+            assert_eq!(connected.is_ok(), is_new);
+            tokio::time::timeout(RELOAD_EVERY * 3 / 2, follow(files.clone())).await.unwrap_err();
+        }
     }
 }

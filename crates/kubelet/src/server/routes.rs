@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::core::v1::Pod;
+use api::features::Gate;
 use codec::Codec;
 use http::header::USER_AGENT;
 use http::{Method, Request, Response, StatusCode};
@@ -17,6 +18,7 @@ use super::answers::{self, Body, text};
 use super::counters::Groups;
 use super::logs::{self, LogOptions};
 use super::{attach, cadvisor, metrics, node_logs, stats, streaming};
+use crate::changes::LOGS_CHECK_THE_METHOD;
 use crate::context::Context;
 use crate::node::info::system_info;
 use crate::pod::worker::Shared;
@@ -57,7 +59,7 @@ fn percent_decode(text: &str) -> String {
 impl Routes {
     pub fn new(context: Arc<Context>, workers: Workers) -> Self {
         let stats = stats::Stats::new(context.clone(), workers.clone());
-        if context.settings.monitors_volume_health {
+        if context.has(Gate::CSIVolumeHealth) {
             context.tasks.spawn("volume-health", stats.clone().monitor_volume_health());
         }
         Self { context, workers, stats, readings: Arc::default() }
@@ -74,9 +76,12 @@ impl Routes {
         let query = parse_query(request.uri().query().unwrap_or_default());
         let get = request.method() == Method::GET;
         if !self.context.settings.config.enable_debugging_handlers
-            && !matches!(parts.first(), Some(&("healthz" | "metrics" | "stats" | "pods")))
+            && !matches!(parts.first(), Some(&("healthz" | "metrics" | "stats" | "pods" | "lifecycle")))
         {
             return text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.");
+        }
+        if get && let Some(page) = self.context.settings.diagnostics.page(&path, request.headers(), &["/configz", "/healthz", "/metrics"]) {
+            return page.map(BodyExt::boxed_unsync);
         }
         match parts.as_slice() {
             ["healthz", ..] if get => self.healthz(),
@@ -86,12 +91,21 @@ impl Routes {
             ["images", rest @ ..] if request.method() == Method::POST => {
                 super::images::serve(self.context.settings.image_receiver.as_deref(), rest, request).await
             }
+            ["lifecycle", ..] if request.method() == Method::POST => {
+                super::images::serve(self.context.settings.image_receiver.as_deref(), &parts, request).await
+            }
             ["stats", "summary"] if get => self.summary().await,
+            ["checkpoint", namespace, pod, container]
+                if request.method() == Method::POST && self.context.has(Gate::ContainerCheckpoint) =>
+            {
+                super::checkpoint::serve(&self.context, self.workers.by_name(namespace, pod).as_deref(), container, &query).await
+            }
+            ["metrics"] if get => self.own_metrics(request.headers().clone()).await,
             ["metrics", which @ ..] if get => self.metrics(which).await,
             ["logs", ..] if !self.context.settings.config.enable_system_log_handler => {
                 text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.")
             }
-            ["logs", rest @ ..] if get => {
+            ["logs", rest @ ..] if get || request.method() == Method::POST => {
                 node_logs::serve(rest.join("/"), &query, self.context.settings.config.enable_system_log_query).await
             }
             ["containerLogs", namespace, pod, container] if get => self.container_log(namespace, pod, container, &query),
@@ -112,6 +126,11 @@ impl Routes {
             }
             ["run", namespace, pod, container] | ["run", namespace, pod, _, container] if request.method() == Method::POST => {
                 self.run(namespace, pod, container, query, request).await
+            }
+            ["logs" | "containerLogs" | "pods" | "runningpods" | "stats" | "metrics", ..]
+                if !get && self.context.includes(LOGS_CHECK_THE_METHOD) =>
+            {
+                text(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed")
             }
             _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
@@ -145,12 +164,15 @@ impl Routes {
         }
     }
 
+    async fn own_metrics(&self, headers: http::HeaderMap) -> Response<Body> {
+        let (context, workers, stats) = (self.context.clone(), self.workers.clone(), self.stats.clone());
+        let page =
+            move || context.settings.diagnostics.metrics(&headers, |out| out.add_text(&metrics::own(&context, &workers, &stats.claimed())));
+        run_blocking(page).await.map(BodyExt::boxed_unsync)
+    }
+
     async fn metrics(&self, which: &[&str]) -> Response<Body> {
         let body = match which {
-            [] => {
-                let (context, workers, stats) = (self.context.clone(), self.workers.clone(), self.stats.clone());
-                Ok(run_blocking(move || metrics::own(&context, &workers, &stats.claimed())).await)
-            }
             ["resource"] => {
                 let summary = self.stats.resources().await;
                 Ok(metrics::resource(summary.as_ref().map_err(String::as_str)))
@@ -160,7 +182,11 @@ impl Routes {
                     let context = self.context.clone();
                     Ok(run_blocking(move || {
                         let mut text = cadvisor::text(&summary, &Groups::default());
-                        cadvisor::machine(&system_info(context.cri.version()), &context.machine.read(), &mut text);
+                        cadvisor::machine(
+                            &system_info(context.cri.version(), &context.settings.features),
+                            &context.machine.read(),
+                            &mut text,
+                        );
                         text
                     })
                     .await)

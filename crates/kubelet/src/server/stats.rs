@@ -1,11 +1,13 @@
 //! What the node and its pods use: `/stats/summary` (kubelet/pkg/apis/stats/v1alpha1). From cgroups and the runtime, at the moment it is asked for.
 
 mod system;
+mod unified;
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::features::Gate;
 use client::EventType;
 use container_api::cri as pb;
 use host::cgroups::Usage;
@@ -39,6 +41,10 @@ pub struct Use {
     pub start_time: String,
     pub cpu: Value,
     pub memory: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub io: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub swap: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rootfs: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,6 +68,10 @@ pub struct PodUse {
     pub containers: Vec<Use>,
     pub cpu: Value,
     pub memory: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub io: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub swap: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<Value>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -225,14 +235,21 @@ impl Stats {
             };
             let pods = this.workers.all().iter().filter_map(pod).collect();
             this.looks.lock().retain(|_, (at, ..)| nanos(now) - *at < KEPT_NS);
-            Ok(Summary { node, pods, links, at_ms: now.as_millisecond() })
+            let mut summary = Summary { node, pods, links, at_ms: now.as_millisecond() };
+            if let Some(groups) = groups.filter(|_| this.context.has(Gate::KubeletPSI)) {
+                unified::add_pressure(&mut summary, &groups);
+            }
+            if this.context.machine.read().swap_bytes > 0 {
+                unified::add_swap(&mut summary, &Groups::default());
+            }
+            Ok(summary)
         })
         .await
     }
 
     fn node(&self, now: jiff::Timestamp, disks: Option<&Disks>, links: &[Link]) -> Result<Value, String> {
         let usage = self.context.cgroups.node_usage().map_err(|error| error.to_string())?;
-        let (total, available) = info::memory();
+        let (total, available) = info::memory_signal(&self.context.settings.features);
         let (swap_used, swap_available) = counters::swap();
         let started = jiff::Timestamp::from_second(counters::boot_time()).unwrap_or(now);
         let mut node = json!({
@@ -279,6 +296,8 @@ impl Stats {
             containers: stats.iter().filter_map(|stat| self.container(stat, uid(&pod), &runtime, disks)).collect(),
             cpu: self.cpu(uid(&pod), now, usage.cpu_ns),
             memory: memory(&usage, limit, now),
+            io: Value::Null,
+            swap: Value::Null,
             ephemeral_storage: None,
             network: network(&links, now),
             volume: volumes.map(|volume| volume.summary(&time(now))).collect(),
@@ -314,6 +333,8 @@ impl Stats {
             start_time: crate::pod::from_nanos(started_ns).map_or_else(|| time(now), |time| time.0.to_string()),
             cpu: self.cpu(&format!("{pod}/{}", attributes.id), now, number(&cpu.usage_core_nano_seconds)),
             memory: with_available(memory, available),
+            io: Value::Null,
+            swap: Value::Null,
             logs: None,
             rootfs: layer.map(|(layer, disks)| disk(&disks.containers, now, number(&layer.used_bytes), number(&layer.inodes_used))),
             name,

@@ -1,5 +1,5 @@
 //! exec, attach and port-forward: asks the runtime for its streaming address and joins the client's upgraded connection with the runtime's,
-//! byte by byte, whatever protocol the two speak.
+//! byte by byte, whatever protocol the two speak. The WebSocket protocols that runtimes lack are translated to SPDY.
 
 use bytes::Bytes;
 use container_api::cri as pb;
@@ -7,6 +7,8 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use stream::translate::{self, Command};
+use stream::upgrade::{self, Upgrade};
 use tokio::net::TcpStream;
 
 use super::answers::{Body, text};
@@ -46,7 +48,7 @@ pub async fn exec(cri: &Cri, id: &str, query: &[(String, String)], request: Requ
     let cmd: Vec<String> = query.iter().filter(|(key, _)| key == "command").map(|(_, value)| value.clone()).collect();
     let Streams { stdin, stdout, stderr, tty } = streams;
     let asked = cri.exec_url(pb::ExecRequest { container_id: id.to_owned(), cmd, tty, stdin, stdout, stderr }).await;
-    join(asked.map_err(|error| error.to_string()), request).await
+    join(asked.map_err(|error| error.to_string()), request, Some(Command { stdin, stdout, stderr, tty })).await
 }
 
 pub async fn attach(cri: &Cri, id: &str, query: &[(String, String)], request: Request<Incoming>) -> Response<Body> {
@@ -56,27 +58,30 @@ pub async fn attach(cri: &Cri, id: &str, query: &[(String, String)], request: Re
     };
     let Streams { stdin, stdout, stderr, tty } = streams;
     let asked = cri.attach_url(pb::AttachRequest { container_id: id.to_owned(), stdin, tty, stdout, stderr }).await;
-    join(asked.map_err(|error| error.to_string()), request).await
+    join(asked.map_err(|error| error.to_string()), request, Some(Command { stdin, stdout, stderr, tty })).await
 }
 
 pub async fn port_forward(cri: &Cri, sandbox: &str, query: &[(String, String)], request: Request<Incoming>) -> Response<Body> {
     let ports = query.iter().filter(|(key, _)| key == "port" || key == "ports").flat_map(|(_, value)| value.split(','));
     let ports = ports.filter_map(|port| port.parse().ok()).collect();
     let asked = cri.port_forward_url(pb::PortForwardRequest { pod_sandbox_id: sandbox.to_owned(), port: ports }).await;
-    join(asked.map_err(|error| error.to_string()), request).await
+    join(asked.map_err(|error| error.to_string()), request, None).await
 }
 
-async fn join(url: Result<String, String>, request: Request<Incoming>) -> Response<Body> {
+/// `command` is `None` for port-forward.
+async fn join(url: Result<String, String>, request: Request<Incoming>, command: Option<Command>) -> Response<Body> {
     let joined = match url {
-        Ok(url) => connect(&url, request).await,
+        Ok(url) => connect(&url, request, command).await,
         Err(cause) => Err(cause),
     };
     joined.unwrap_or_else(|cause| text(StatusCode::INTERNAL_SERVER_ERROR, &cause))
 }
 
 /// Asks the runtime's streaming server for the same upgrade; on its 101 both connections are joined.
-async fn connect(url: &str, mut request: Request<Incoming>) -> Result<Response<Body>, String> {
-    let mut answer = ask(url, request.method(), &passed_on(request.headers())).await?;
+async fn connect(url: &str, mut request: Request<Incoming>, command: Option<Command>) -> Result<Response<Body>, String> {
+    let (onward, translated) = negotiate(request.headers(), command.is_some());
+    let mut answer = ask(url, request.method(), &onward).await?;
+    let is_translated = translated.is_some();
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         let (parts, body) = answer.into_parts();
         let bytes = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
@@ -89,14 +94,34 @@ async fn connect(url: &str, mut request: Request<Incoming>) -> Result<Response<B
             tracing::debug!("a streaming connection was not upgraded on both sides");
             return;
         };
-        let copied = tokio::io::copy_bidirectional(&mut TokioIo::new(ours), &mut TokioIo::new(theirs)).await;
+        let (mut ours, mut theirs) = (Box::new(TokioIo::new(ours)), Box::new(TokioIo::new(theirs)));
+        let copied = match command {
+            _ if !is_translated => tokio::io::copy_bidirectional(&mut ours, &mut theirs).await.map(drop),
+            Some(command) => translate::remote_command(ours, theirs, command).await.map_err(std::io::Error::other),
+            None => translate::tunnel(ours, theirs).await.map_err(std::io::Error::other),
+        };
         if let Err(error) = copied {
             tracing::debug!(%error, "a streaming connection broke");
         }
     });
     let mut switching = text(StatusCode::SWITCHING_PROTOCOLS, "");
-    *switching.headers_mut() = answer.headers().clone();
+    *switching.headers_mut() = translated.unwrap_or_else(|| answer.headers().clone());
     Ok(switching)
+}
+
+/// The headers of the request to the runtime and, if the kubelet ends the WebSocket itself, those of the response to the client.
+fn negotiate(headers: &HeaderMap, is_command: bool) -> (HeaderMap, Option<HeaderMap>) {
+    let (outer, inner) =
+        if is_command { (upgrade::V5_CHANNEL, upgrade::V4_CHANNEL) } else { (upgrade::PORT_FORWARD_TUNNEL, upgrade::PORT_FORWARD) };
+    if upgrade::requested(headers) == Some(Upgrade::WebSocket)
+        && upgrade::values(headers, &upgrade::SEC_WEBSOCKET_PROTOCOL).contains(&outer)
+        && let Some(accepted) = upgrade::accept_websocket::<()>(headers, Some(outer))
+    {
+        let mut onward = HeaderMap::new();
+        upgrade::ask_for_spdy(&mut onward, inner);
+        return (onward, Some(accepted.into_parts().0.headers));
+    }
+    (passed_on(headers), None)
 }
 
 /// The answer of the runtime's streaming server at `url` to a request without a body.

@@ -137,7 +137,7 @@ fn folder<'r>(pod: &Pod, runtime: &'r RuntimePod, volume: &str) -> Option<&'r st
     regular_containers(pod).iter().chain(init_containers(pod)).find_map(|container| {
         let mount = container.volume_mounts.iter().flatten().find(|mount| mount.name == volume)?;
         let mounts = &runtime.container(&container.name)?.mounts;
-        mounts.iter().find(|(inside, _)| *inside == mount.mount_path).map(|(_, host)| host.as_str())
+        mounts.iter().find(|made| made.container_path == mount.mount_path).map(|made| made.host_path.as_str())
     })
 }
 

@@ -43,7 +43,7 @@ pub fn target(url: &str, headers: &BTreeMap<String, Vec<String>>) -> Result<Opti
         port: uri.port_u16().unwrap_or(if tls { 443 } else { 80 }),
         path: uri.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string),
         headers: list,
-        user_agent: "Go-http-client/1.1",
+        user_agent: "Go-http-client/1.1".into(),
         strict: true,
     }))
 }

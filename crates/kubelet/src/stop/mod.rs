@@ -115,7 +115,8 @@ async fn stop_group(cri: &Cri, pods: &[RunningPod], deadline: Instant, report: R
 /// Returns the pod's name.
 async fn stop_pod<'a>(cri: &Cri, pod: &'a RunningPod, grace: i64, report: Report<'_>) -> &'a str {
     let hook_failed = |record: &ContainerRecord, _: &str| report(Progress::HookFailed { pod: &pod.name, container: &record.name });
-    let termination = Termination { cri, ip: kill::hook_address(&pod.runtime), grace, hook_failed: &hook_failed };
+    let termination =
+        Termination { cri, release: Default::default(), ip: kill::hook_address(&pod.runtime), grace, hook_failed: &hook_failed };
     if let Err(error) = termination.containers(&pod.runtime, &pod.order.sidecars).await {
         report(Progress::Failed { pod: &pod.name, error });
     }

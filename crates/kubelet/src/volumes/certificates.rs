@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::ByteString;
 use api::certificates::v1beta1::{PodCertificateRequest, PodCertificateRequestSpec};
 use api::core::v1::{Pod, PodCertificateProjection, ServiceAccount};
-use api::meta::v1::ObjectMeta;
+use api::meta::v1::{ObjectMeta, OwnerReference};
 use client::Api;
 use jiff::Timestamp;
 use kube::api::PostParams;
@@ -20,6 +20,8 @@ use crate::pod::{name, namespace, spec, uid};
 /// A signer mostly answers at once. One that takes longer is looked for at the next sync of the pod.
 const LOOKS: usize = 10;
 const BETWEEN: Duration = Duration::from_millis(500);
+/// A pod that waits for its volumes is synced every few seconds, and must not create a request each time.
+const AFTER_REFUSAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Credentials {
@@ -43,6 +45,8 @@ struct Asked {
 struct State {
     held: Option<Held>,
     asked: Option<Asked>,
+    /// The signer's last refusal, and when it came.
+    refused: Option<(String, tokio::time::Instant)>,
 }
 
 /// By pod and by what the volume asks for.
@@ -105,6 +109,9 @@ impl Certificates {
         of: &(String, String),
         looks: usize,
     ) -> Result<Credentials, String> {
+        if let Some((cause, _)) = self.with(of, |state| state.refused.clone()).filter(|(_, at)| at.elapsed() < AFTER_REFUSAL) {
+            return Err(cause);
+        }
         let api = Api::<PodCertificateRequest>::namespaced(context.client.clone(), namespace(pod));
         let asked = match self.with(of, |state| state.asked.clone()) {
             Some(asked) => asked,
@@ -124,13 +131,16 @@ impl Certificates {
                 Some(Answer::Issued { chain, refresh }) => {
                     let credentials = Credentials { key: asked.key, chain };
                     let held = Held { credentials: credentials.clone(), refresh };
-                    self.with(of, |state| *state = State { held: Some(held), asked: None });
+                    self.with(of, |state| *state = State { held: Some(held), ..State::default() });
                     return Ok(credentials);
                 }
                 refused => {
                     self.with(of, |state| state.asked = None);
                     return Err(match refused {
-                        Some(Answer::Refused(cause)) => cause,
+                        Some(Answer::Refused(cause)) => {
+                            self.with(of, |state| state.refused = Some((cause.clone(), base::clock::monotonic())));
+                            cause
+                        }
                         _ => format!("PodCertificateRequest {:?} was deleted before it was answered", asked.request),
                     });
                 }
@@ -141,13 +151,24 @@ impl Certificates {
 }
 
 async fn ask(context: &Context, pod: &Pod, source: &PodCertificateProjection, api: &Api<PodCertificateRequest>) -> Result<Asked, String> {
-    let key = pki::PrivateKey::generate_as(&source.key_type).map_err(|error| error.to_string())?;
+    if !context.includes(crate::changes::CERTIFICATE_REQUESTS_USE_PKCS10) {
+        return Err("podCertificate volumes need Kubernetes 1.36 or newer".into());
+    }
+    let key_type = source.key_type.clone();
+    let key = crate::run_blocking(move || pki::PrivateKey::generate_as(&key_type)).await.map_err(|error| error.to_string())?;
     let account = spec(pod).service_account_name.clone().unwrap_or_else(|| "default".into());
     let accounts = Api::<ServiceAccount>::namespaced(context.client.clone(), namespace(pod));
     let found = accounts.get(&account).await.map_err(|error| api_text(&error))?;
     let node = context.node.get(None, &context.settings.node_name).ok_or("the node is not registered yet")?;
+    let owner =
+        OwnerReference { api_version: "v1".into(), kind: "Pod".into(), name: name(pod).into(), uid: uid(pod).into(), ..Default::default() };
     let request = PodCertificateRequest {
-        metadata: ObjectMeta { generate_name: Some("req-".into()), namespace: Some(namespace(pod).to_owned()), ..ObjectMeta::default() },
+        metadata: ObjectMeta {
+            generate_name: Some("req-".into()),
+            namespace: Some(namespace(pod).to_owned()),
+            owner_references: Some(vec![owner]),
+            ..ObjectMeta::default()
+        },
         spec: PodCertificateRequestSpec {
             signer_name: source.signer_name.clone(),
             pod_name: name(pod).to_owned(),

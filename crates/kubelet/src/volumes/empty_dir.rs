@@ -18,10 +18,16 @@ pub enum Medium {
     HugePages(i64),
 }
 
-pub(super) fn plan(pod: &Pod, source: &EmptyDirVolumeSource) -> Result<Job, String> {
+pub(super) fn plan(pod: &Pod, source: &EmptyDirVolumeSource, allocatable_memory: i64) -> Result<Job, String> {
     let limit = source.size_limit.as_ref().map(|quantity| crate::pod::resources::units(Some(quantity)));
     let of_pod = crate::pod::resources::pod_limit_milli(pod, "memory").map(|milli| milli / 1000);
-    let size_bytes = limit.into_iter().chain(of_pod).filter_map(|bytes| u64::try_from(bytes).ok()).filter(|bytes| *bytes > 0).min();
+    let size_bytes = limit
+        .into_iter()
+        .chain(of_pod)
+        .chain([allocatable_memory])
+        .filter_map(|bytes| u64::try_from(bytes).ok())
+        .filter(|bytes| *bytes > 0)
+        .min();
     Ok(Job::EmptyDir(match source.medium.as_deref().unwrap_or_default() {
         "" => Medium::Disk,
         "Memory" => Medium::Memory(size_bytes),

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::core::v1::{Pod, Volume};
+use api::features::Gate;
 
 use crate::context::Context;
 use crate::csi;
@@ -218,7 +219,7 @@ async fn plan(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, Stri
 
 async fn source(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, String> {
     if let Some(source) = &volume.empty_dir {
-        return empty_dir::plan(pod, source);
+        return empty_dir::plan(pod, source, crate::pod::resources::units(context.machine.read().allocatable.get("memory")));
     }
     if let Some(source) = &volume.host_path {
         return Ok(Job::HostPath { path: PathBuf::from(&source.path), kind: source.type_.clone().unwrap_or_default(), read_only: false });
@@ -233,7 +234,7 @@ async fn source(context: &Context, pod: &Pod, volume: &Volume) -> Result<Job, St
     if let Some(source) = &volume.nfs {
         return Ok(Job::Nfs { export: nfs::Export::new(source, &[], false), pv_name: None });
     }
-    if volume.image.is_some() {
+    if volume.image.is_some() && context.has(Gate::ImageVolume) {
         return Ok(Job::Image);
     }
     if let Some(source) = &volume.csi {

@@ -84,7 +84,7 @@ fn huge_pages_have_the_size_that_the_pod_asks_for() {
         let container = |size: &&str| serde_json::json!({"name": "a", "resources": {"requests": {(format!("hugepages-{size}")): "2Gi"}}});
         let containers: Vec<_> = sizes.iter().map(container).collect();
         let pod: Pod = serde_json::from_value(serde_json::json!({"spec": {"containers": containers}})).unwrap();
-        empty_dir::plan(&pod, &serde_json::from_value(serde_json::json!({"medium": medium})).unwrap())
+        empty_dir::plan(&pod, &serde_json::from_value(serde_json::json!({"medium": medium})).unwrap(), 0)
     };
     let size = |medium: &str, sizes: &[&str]| match job(medium, sizes) {
         Ok(Job::EmptyDir(Medium::HugePages(bytes))) => Some(bytes >> 20),
@@ -128,4 +128,14 @@ fn persistent_volumes_appear_under_their_name_and_survive_teardown() {
     remove_volumes(&root, "u").unwrap();
     assert!(volume.join("restored").exists() && exported.join("restored").exists());
     assert_eq!([&root, &volume].map(|path| host::mounts::below(path).unwrap().len()), [0, 2]);
+}
+
+#[test]
+fn a_memory_volume_is_as_large_as_the_smallest_limit() {
+    for (own, of_pod, expected) in [("0", "0", 900), ("2000", "0", 900), ("700", "500", 500), ("300", "500", 300)] {
+        let pod = serde_json::json!({"spec": {"containers": [{"name": "a", "resources": {"limits": {"memory": of_pod}}}]}});
+        let source = serde_json::from_value(serde_json::json!({"medium": "Memory", "sizeLimit": own})).unwrap();
+        let job = empty_dir::plan(&serde_json::from_value(pod).unwrap(), &source, 900);
+        assert!(matches!(job, Ok(Job::EmptyDir(Medium::Memory(Some(size)))) if size == expected), "{own} {of_pod}");
+    }
 }

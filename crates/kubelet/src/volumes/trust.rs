@@ -49,12 +49,9 @@ pub async fn anchors(context: &Context, source: &ClusterTrustBundleProjection) -
         }
         None => {
             let signer = source.signer_name.as_deref().unwrap_or_default();
-            let all = api.list(&ListParams::default()).await;
+            let all = api.list(&ListParams::default().fields(&format!("spec.signerName={signer}"))).await;
             let all = all.map_err(|error| format!("failed to list ClusterTrustBundles of {signer:?}: {}", api_text(&error)))?;
-            (
-                selected(all.items, source)?,
-                format!("combination of signerName {signer:?} and labelSelector matched zero ClusterTrustBundles"),
-            )
+            (selected(all.items, source)?, "combination of signerName and labelSelector matched zero ClusterTrustBundles".into())
         }
     };
     if bundles.is_empty() && source.optional != Some(true) {

@@ -119,6 +119,9 @@ impl FakeApi {
             }
             Method::POST => {
                 let full = format!("{path}/{}", sent["metadata"]["name"].as_str().unwrap_or("generated"));
+                if self.get(&full).is_some_and(|object| object["forbidCreate"] == true) {
+                    return status(StatusCode::FORBIDDEN, "Forbidden");
+                }
                 if self.get(&full).is_some() {
                     return status(StatusCode::CONFLICT, "AlreadyExists");
                 }

@@ -19,6 +19,7 @@ pub struct Node {
     pub tasks: Tasks,
     /// Settings besides the usual ones.
     pub settings: Value,
+    pub release: ::api::release::Release,
 }
 
 impl Node {
@@ -38,7 +39,7 @@ impl Node {
             json!({"apiVersion": "v1", "kind": "Service",
             "spec": {"clusterIP": "10.96.0.1", "ports": [{"name": "https", "port": 443, "protocol": "TCP"}]}}),
         );
-        let mut this = Self { containerd, api, tasks: Tasks::new(), settings };
+        let mut this = Self { containerd, api, tasks: Tasks::new(), settings, release: Default::default() };
         this.start_kubelet().await;
         this
     }
@@ -68,6 +69,7 @@ impl Node {
         });
         let options = Options {
             config: Some(config),
+            emulated_version: self.release,
             hostname_override: Some("test".into()),
             root_dir: Some(dir.join("kubelet")),
             node_ip: vec!["127.0.0.1".parse().unwrap()],

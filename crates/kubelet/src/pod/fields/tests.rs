@@ -50,8 +50,7 @@ const ACTS: &[(&str, &str, &str)] = &[
         "appArmorProfile runAsGroup runAsNonRoot runAsUser seLinuxOptions seccompProfile supplementalGroups",
     ),
     ("PodSecurityContext", "volumes/mod.rs", "fsGroup fsGroupChangePolicy"),
-    // Volumes are always labelled file by file, which both of its values allow.
-    ("PodSecurityContext", "recursive", "seLinuxChangePolicy"),
+    ("PodSecurityContext", "csi/selinux.rs", "seLinuxChangePolicy"),
     ("PodSecurityContext", "windows", "windowsOptions"),
     ("Capabilities", "pod/security.rs", "add drop"),
     ("SeccompProfile", "pod/security.rs", "localhostProfile type"),
@@ -114,6 +113,20 @@ const ACTS: &[(&str, &str, &str)] = &[
     ("PodCertificateProjection", "volumes/certificates.rs", "keyType maxExpirationSeconds signerName userAnnotations"),
     ("PodCertificateProjection", "volumes/projected.rs", "certificateChainPath credentialBundlePath keyPath"),
     ("KeyToPath", "volumes/payload.rs", "key mode path"),
+    ("ClusterTrustBundleProjection", "event", "user"),
+    ("DownwardAPIVolumeFile", "event", "user"),
+    ("KeyToPath", "event", "user"),
+    ("PodCertificateProjection", "event", "user"),
+    ("ServiceAccountTokenProjection", "event", "user"),
+    ("ConfigMapVolumeSource", "event", "defaultUser"),
+    ("DownwardAPIVolumeSource", "event", "defaultUser"),
+    ("ProjectedVolumeSource", "event", "defaultUser"),
+    ("SecretVolumeSource", "event", "defaultUser"),
+    ("EmptyDirVolumeSource", "event", "mode"),
+    ("GRPCAction", "event", "mode"),
+    ("HTTPGetAction", "event", "protocol"),
+    ("PodSpec", "controllers", "evictionResponders"),
+    ("VolumeMount", "refused", "bindMountOptions"),
 ];
 
 /// Types below the spec that belong to others as a whole, or only to what is refused.
@@ -126,13 +139,13 @@ const NOT_HERE: &str = "Affinity NodeAffinity PodAffinity PodAntiAffinity NodeSe
     AzureDiskVolumeSource AzureFileVolumeSource CephFSVolumeSource CinderVolumeSource CSIVolumeSource FCVolumeSource FlexVolumeSource \
     FlockerVolumeSource GCEPersistentDiskVolumeSource GitRepoVolumeSource GlusterfsVolumeSource ISCSIVolumeSource ImageVolumeSource NFSVolumeSource \
     PhotonPersistentDiskVolumeSource PortworxVolumeSource QuobyteVolumeSource RBDVolumeSource ScaleIOVolumeSource StorageOSVolumeSource \
-    VsphereVirtualDiskVolumeSource";
+    VsphereVirtualDiskVolumeSource EvictionResponder";
 
 /// The core group's types that a pod's spec is made of, with their fields.
 fn schema() -> BTreeMap<String, BTreeSet<String>> {
     const CORE: &str = "io.k8s.api.core.v1.";
     let source = schemas::source_of("k8s-openapi", std::path::Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let schemas = schemas::read(&source).unwrap();
+    let schemas = schemas::read(&source, api::release::Release::NEWEST.minor()).unwrap();
     let (mut out, mut pending) = (BTreeMap::new(), vec![format!("{CORE}PodSpec")]);
     while let Some(name) = pending.pop() {
         let Some(short) = name.strip_prefix(CORE).filter(|short| !out.contains_key(*short)) else { continue };
@@ -198,4 +211,9 @@ fn fields_without_effect_are_named() {
     let lifecycle = json!({"stopSignal": "SIGINT"});
     let pod: Pod = serde_json::from_value(json!({"spec": {"containers": [{"name": "a"}, {"name": "b", "lifecycle": lifecycle}]}})).unwrap();
     assert_eq!(without_effect(&pod), ["spec.containers{b}.lifecycle.stopSignal"]);
+    let container = json!({"name": "a", "volumeMounts": [{"name": "v", "mountPath": "/v", "bindMountOptions": ["noexec"]}]});
+    let volume = json!({"name": "v", "secret": {"items": [{"key": "k", "path": "p", "mode": 256, "user": 7}]}});
+    let pod: Pod = serde_json::from_value(json!({"spec": {"containers": [container], "volumes": [volume]}})).unwrap();
+    assert_eq!(without_effect(&pod), ["spec.volumes{v}.secret.items[0].user"]);
+    assert!(check_mounts(&regular_containers(&pod)[0]).is_err());
 }

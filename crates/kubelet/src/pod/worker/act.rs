@@ -14,7 +14,7 @@ use super::super::status::Verdict;
 use super::super::{Slot, container_at, described, kill, regular_containers, rounds, spec, uid};
 use super::{Next, RETRY, SHORT_RETRY, Worker, container_type, ended_ms};
 use crate::runtime::{RuntimePod, State};
-use crate::{claims, cpus, devices, volumes};
+use crate::{claims, devices, topology, volumes};
 
 impl Worker {
     /// One round: what the plan says, then when to look again.
@@ -67,11 +67,6 @@ impl Worker {
             return Err(Next::Wait(RETRY));
         }
         self.remember_size(pod).await;
-        if let Err((reason, message)) = cpus::allocate(&self.context, pod).await {
-            self.context.event(pod, None, EventType::Warning, reason, message.clone());
-            self.shared.stop_with(Verdict::new(reason, message), None);
-            return Err(Next::Again);
-        }
         if let Err(cause) = self.context.cgroups.ensure_pod(pod).await {
             tracing::warn!(pod = described(pod), %cause, "cannot create the pod's cgroup");
             let note = format!("unable to ensure pod container exists: {cause}");
@@ -109,10 +104,10 @@ impl Worker {
             // A running pod still needs its tokens renewed.
             return if matches!(blocked, devices::Blocked::Own(_)) { Ok(()) } else { Err(Next::Wait(SHORT_RETRY)) };
         }
-        if let Err(cause) = devices::allocate(&self.context, pod).await {
-            let message = format!("Pod was rejected: Allocate failed due to {cause}, which is unexpected");
-            self.context.event(pod, None, EventType::Warning, "UnexpectedAdmissionError", message.clone());
-            self.shared.stop_with(Verdict::new("UnexpectedAdmissionError", message), None);
+        if let Err(refusal) = topology::admit(&self.context, pod, has_sandbox).await {
+            let message = format!("Pod was rejected: {refusal}");
+            self.context.event(pod, None, EventType::Warning, refusal.reason(), message.clone());
+            self.shared.stop_with(Verdict::new(refusal.reason(), message), None);
             return Err(Next::Again);
         }
         if !has_sandbox && let Some(resource) = devices::unavailable(&self.context, pod) {

@@ -73,6 +73,7 @@ impl Worker {
             group(false).await.map_err(|error| error.to_string())?;
             self.shared.resized(|resize| resize.given.pod = sizes.pod);
         }
+        self.context.cgroups.limit_pod(pod, self.context.cgroups.memory_qos(pod)).await.map_err(|error| error.to_string())?;
         self.shared.resized(|resize| {
             resize.given.pod.clone_from(&spec(pod).resources);
             let known = resting.into_iter().filter(|container| resize.granted.containers.contains_key(&container.name));

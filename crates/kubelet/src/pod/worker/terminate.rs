@@ -57,6 +57,7 @@ impl Worker {
         self.terminal = true;
         crate::devices::release(&self.context, uid(pod));
         self.context.cpus.release(uid(pod)).await;
+        self.context.memory.keep_only(|other| other != uid(pod)).await;
         if !desired.removed {
             self.publish(pod, &runtime);
         }

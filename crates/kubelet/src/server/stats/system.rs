@@ -41,7 +41,11 @@ impl Stats {
         let (_, limit) = info::enforced(settings, &self.context.machine.read());
         let limit = u64::try_from(limit).ok().filter(|_| settings.config.enforce_node_allocatable.contains(&Enforced::Pods));
         // The cgroup and its counters outlive the kubelet.
-        Some(self.system_container("pods", Timestamp::from_second(counters::boot_time()).ok()?, &usage, limit))
+        let mut pods = self.system_container("pods", Timestamp::from_second(counters::boot_time()).ok()?, &usage, limit);
+        if self.context.has(api::features::Gate::KubeletPSI) {
+            pods.io = super::unified::pressure(&Default::default(), &self.context.cgroups.node_root(), &mut pods.cpu, &mut pods.memory);
+        }
+        Some(pods)
     }
 
     fn system_container(&self, name: &str, started: Timestamp, usage: &Usage, limit: Option<u64>) -> Use {
