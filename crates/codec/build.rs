@@ -13,6 +13,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for found in schemas::structs(&source)? {
         implement(&mut code, &found)?;
     }
+    for path in schemas::free_forms(&source)? {
+        writeln!(code, "free!({});", path.replacen("crate", "k8s_openapi", 1))?;
+    }
     std::fs::write(PathBuf::from(std::env::var_os("OUT_DIR").ok_or("cargo names OUT_DIR")?).join("types.rs"), code)?;
     Ok(())
 }

@@ -236,33 +236,6 @@ fn int_or_text(value: &IntOrString) -> View<'_> {
     }
 }
 
-macro_rules! free {
-    ($($type:path,)*) => {
-        $(impl Part for $type {
-            fn zero() -> Self {
-                $type(Value::Null)
-            }
-
-            fn view(&self) -> View<'_> {
-                View::Json(&self.0)
-            }
-
-            fn slot(&mut self) -> Slot<'_> {
-                Slot::Json(&mut self.0)
-            }
-        })*
-    };
-}
-
-free! {
-    k8s_openapi::api::apiserverinternal::v1alpha1::StorageVersionSpec,
-    k8s_openapi::api::scheduling::v1alpha2::BasicSchedulingPolicy,
-    k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceSubresourceStatus,
-    k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON,
-    k8s_openapi::apimachinery::pkg::apis::meta::v1::FieldsV1,
-    k8s_openapi::apimachinery::pkg::runtime::RawExtension,
-}
-
 impl<T: Part> Part for Option<T> {
     fn zero() -> Self {
         None

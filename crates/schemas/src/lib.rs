@@ -9,8 +9,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// The folder of the generated types, by its version feature.
-const VERSION: &str = "v1_36";
+/// The minor numbers of the served releases. The types of the last one are compiled.
+pub const RELEASES: std::ops::RangeInclusive<u8> = 34..=37;
 
 pub type Result<T> = std::result::Result<T, String>;
 
@@ -50,9 +50,9 @@ fn asked(package: &str, root: &Path) -> Result<PathBuf> {
     found.and_then(|manifest| Some(Path::new(manifest).parent()?.to_owned())).ok_or_else(|| format!("{package} has no source"))
 }
 
-/// All schemas by their OpenAPI name. `$ref`s are OpenAPI names.
-pub fn read(k8s_openapi: &Path) -> Result<BTreeMap<String, Value>> {
-    let found = of_files(k8s_openapi, &items)?;
+/// All schemas of release 1.`minor` by their OpenAPI name. `$ref`s are OpenAPI names.
+pub fn read(k8s_openapi: &Path, minor: u8) -> Result<BTreeMap<String, Value>> {
+    let found = of_files(k8s_openapi, minor, &items)?;
     let names: BTreeMap<String, String> = found.iter().map(|item| (item.path.clone(), item.name.clone())).collect();
     let mut schemas = BTreeMap::new();
     for mut item in found {
@@ -63,9 +63,9 @@ pub fn read(k8s_openapi: &Path) -> Result<BTreeMap<String, Value>> {
 }
 
 /// What each file of generated types has, read from its text and its module's path. A type is in its module by name.
-fn of_files<T>(k8s_openapi: &Path, read: &dyn Fn(&str, &str) -> Result<Vec<T>>) -> Result<Vec<T>> {
+fn of_files<T>(k8s_openapi: &Path, minor: u8, read: &dyn Fn(&str, &str) -> Result<Vec<T>>) -> Result<Vec<T>> {
     let mut found = Vec::new();
-    let mut pending = vec![(k8s_openapi.join("src").join(VERSION), String::from("crate"))];
+    let mut pending = vec![(k8s_openapi.join(format!("src/v1_{minor}")), String::from("crate"))];
     while let Some((folder, module)) = pending.pop() {
         let entries = std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         for entry in entries {
@@ -99,8 +99,18 @@ pub struct Struct {
 
 /// All types with named fields, by path.
 pub fn structs(k8s_openapi: &Path) -> Result<Vec<Struct>> {
-    let mut found = of_files(k8s_openapi, &|text, module| Ok(fields(text, module).into_iter().collect()))?;
+    let mut found = of_files(k8s_openapi, *RELEASES.end(), &|text, module| Ok(fields(text, module).into_iter().collect()))?;
     found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+    Ok(found)
+}
+
+/// The paths of the types that wrap any JSON value, sorted. Go's empty structs are among them.
+pub fn free_forms(k8s_openapi: &Path) -> Result<Vec<String>> {
+    let mut found = of_files(k8s_openapi, *RELEASES.end(), &|text, module| {
+        let names = text.lines().filter_map(|line| line.strip_prefix("pub struct ")?.strip_suffix("(pub crate::serde_json::Value);"));
+        Ok(names.map(|name| format!("{module}::{name}")).collect())
+    })?;
+    found.sort_unstable();
     Ok(found)
 }
 

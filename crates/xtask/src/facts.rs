@@ -8,11 +8,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
+mod go;
 mod overlay;
 mod proto;
+mod releases;
 
 use overlay::Overlay;
 use proto::{Message, ProtoField};
+use releases::Type;
 
 const PROTO_VERSION: &str = "v1_35";
 
@@ -23,14 +26,14 @@ const OVERLAY: &str = "crates/kinds/src/facts/overlay.txt";
 /// Writes the table, or with `check` fails when the committed one differs.
 pub fn run(root: &Path, check: bool) -> Result<()> {
     let messages = proto::read(&package_dir(root, "k8s-rs-pb")?.join("src").join(PROTO_VERSION))?;
-    let schemas = schemas::read(&package_dir(root, "k8s-openapi")?).map_err(anyhow::Error::msg)?;
+    let schemas = releases::read(&package_dir(root, "k8s-openapi")?)?;
     let overlay = Overlay::parse(&std::fs::read_to_string(root.join(OVERLAY)).context(OVERLAY)?)?;
     let joined = join(&messages, &schemas, &overlay)?;
     for problem in &joined.problems {
         eprintln!("{problem}");
     }
     if !joined.problems.is_empty() {
-        bail!("{} fields have no protobuf number: add them to {OVERLAY}", joined.problems.len());
+        bail!("{} fields have no protobuf number: run `cargo xtask facts import`, or add them to {OVERLAY}", joined.problems.len());
     }
     let path = root.join(TABLE);
     if check {
@@ -41,6 +44,26 @@ pub fn run(root: &Path, check: bool) -> Result<()> {
         return Ok(());
     }
     std::fs::write(&path, joined.text).context(TABLE)
+}
+
+/// Appends the types and fields that the overlay lacks, from the Go declarations in a checkout of k8s.io/api.
+pub fn import(root: &Path, checkout: &Path) -> Result<()> {
+    let mut text = std::fs::read_to_string(root.join(OVERLAY)).context(OVERLAY)?;
+    let (overlay, declared) = (Overlay::parse(&text)?, go::read(checkout)?);
+    for (name, found) in releases::read(&package_dir(root, "k8s-openapi")?)? {
+        let Some(declared) = declared.get(&name) else { continue };
+        let short = name.trim_start_matches("io.k8s.");
+        if declared.is_atomic && !found.releases.has_base() && !overlay.is_atomic(&name) {
+            writeln!(text, "{short} atomic")?;
+        }
+        for (field, words) in &declared.fields {
+            let is_new = found.fields.get(field).is_some_and(|releases| !releases.has_base());
+            if is_new && overlay.field(&name, field).is_none_or(|extra| extra.number.is_none()) {
+                writeln!(text, "{short} {field} {words}")?;
+            }
+        }
+    }
+    std::fs::write(root.join(OVERLAY), text).context(OVERLAY)
 }
 
 fn package_dir(root: &Path, name: &str) -> Result<PathBuf> {
@@ -57,14 +80,14 @@ fn is_opaque(schema: &Value) -> bool {
     schema.get("properties").is_none_or(|properties| properties.as_object().is_some_and(serde_json::Map::is_empty))
 }
 
-fn join(messages: &BTreeMap<String, Message>, schemas: &BTreeMap<String, Value>, overlay: &Overlay) -> Result<Joined> {
+fn join(messages: &BTreeMap<String, Message>, schemas: &BTreeMap<String, Type>, overlay: &Overlay) -> Result<Joined> {
     let mut text = String::from("# Made by `cargo xtask facts`; do not edit. crates/kinds/src/facts/mod.rs explains the format.\n");
     let mut problems = Vec::new();
-    for (name, schema) in schemas {
-        let message = messages.get(name);
+    for (name, found) in schemas {
+        let (message, schema) = (messages.get(name), &found.schema);
         let atomic =
             if message.is_some_and(|m| m.markers.contains("+structType=atomic")) || overlay.is_atomic(name) { " atomic" } else { "" };
-        writeln!(text, ":{name}{atomic}")?;
+        writeln!(text, ":{name}{atomic}{}{}", found.releases.flags(None), overlay.kind_flags(name))?;
         if is_opaque(schema) {
             continue;
         }
@@ -81,6 +104,12 @@ fn join(messages: &BTreeMap<String, Message>, schemas: &BTreeMap<String, Value>,
                 line.flags = line.flags.replace(" pointer", "");
             } else if (is_part || is_written) && !line.flags.contains(" value") {
                 line.flags.push_str(" value");
+            }
+            let releases = found.fields[property].flags(Some(&found.releases));
+            if !releases.is_empty() {
+                // Its zero must not appear in the objects of a release that lacks the field.
+                let zero = if SCALARS.contains(&line.shape.as_str()) { " omitzero" } else { "" };
+                line.flags = line.flags.replace(" value", zero) + &releases;
             }
             if line.number.is_empty() && !overlay.has_no_protobuf(name) && !is_type_meta(property, properties) {
                 problems.push(format!("{name}.{property} {}", line.shape));
@@ -136,7 +165,8 @@ fn marker_flags(markers: &[String]) -> Vec<String> {
         };
         match name {
             "listType" if value == "set" || value == "atomic" => _ = flags.insert(value.to_owned()),
-            "listMapKey" => keys.push(value.trim_matches('"').to_owned()),
+            // The protobuf file and an imported line can both have it.
+            "listMapKey" if !keys.iter().any(|key| key == value) => keys.push(value.trim_matches('"').to_owned()),
             "mapType" if value == "atomic" => _ = flags.insert("atomic".to_owned()),
             "structType" if value == "atomic" => _ = flags.insert("atomic".to_owned()),
             "structType" | "mapType" if value == "granular" => _ = flags.insert("granular".to_owned()),

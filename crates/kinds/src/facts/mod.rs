@@ -1,14 +1,17 @@
 //! What upstream's types are beyond their Rust shape: protobuf numbers, list types and keys, patch strategies, by JSON name.
 //! The table is made by `cargo xtask facts` and read once. Must hold no prose: descriptions are k8s-openapi's.
 //!
-//! Format of `facts.txt`: `:TYPE [atomic]` starts a type, then a line per field, `NAME=NUMBER SHAPE [FLAG...]`.
+//! Format of `facts.txt`: `:TYPE [atomic] [FLAG...]` starts a type, then a line per field, `NAME=NUMBER SHAPE [FLAG...]`.
 //! NUMBER is empty (JSON only) or a path: `2.5` is field 5 of the struct that Go inlines and protobuf nests as field 2.
 //! SHAPE is a scalar, a type, `[]SHAPE` or `{}SHAPE`. Flags: `set`, `map:KEYS`, `atomic`, `granular`, `merge`, `retainKeys`, `replace`,
 //! `merge:KEY`, `default:JSON`, `value` (Go always writes the field: empty, zero or null),
-//! `enum:VALUES`, `omitzero` (Go leaves a zero or an empty text out of JSON, but not out of protobuf).
+//! `enum:VALUE[@FIRST_RELEASE],...` (`%20` is a space), `omitzero` (Go leaves a zero or an empty text out of JSON, but not out of protobuf).
+//! Types and fields may have `since:RELEASE` and `until:RELEASE` (both inclusive) and `gate:GATES`; kinds also `stored:RELEASES`.
 
 use std::sync::{LazyLock, OnceLock};
 
+use api::features::{Features, Gate};
+use api::release::Release;
 use hashbrown::HashMap;
 use serde_json::Value;
 
@@ -22,6 +25,9 @@ pub struct TypeFacts {
     pub special: Special,
     /// The struct is owned and replaced as a whole.
     pub is_atomic: bool,
+    pub availability: Availability,
+    /// The releases that store the kind in this version, where that is not the version of its Rust type.
+    pub stored_in: Box<[Release]>,
     /// By JSON name, sorted.
     pub fields: Box<[Field]>,
     /// Places in `fields`, by protobuf path; those without one are left out.
@@ -64,10 +70,45 @@ pub struct Field {
     pub default: Option<Value>,
     /// What the string (or an item) may be, where upstream's type says; empty: anything.
     pub values: Box<[&'static str]>,
+    /// The first release of those values that the oldest one lacks.
+    pub newer_values: Box<[(&'static str, Release)]>,
     /// Go always writes the field: a struct or a time held by value, or what has no `omitempty`.
     pub is_value: bool,
     /// Go holds the scalar by value and leaves it out of JSON where it is zero; protobuf has it all the same.
     pub omits_zero: bool,
+    /// Within the releases of its type.
+    pub availability: Availability,
+}
+
+/// The releases that have a type or field, and the feature gates that it needs.
+#[derive(Debug, Default)]
+pub struct Availability {
+    pub since: Option<Release>,
+    pub until: Option<Release>,
+    /// The first names the feature.
+    pub gates: Box<[Gate]>,
+}
+
+impl Availability {
+    pub fn is_in(&self, release: Release) -> bool {
+        self.since.is_none_or(|first| first <= release) && self.until.is_none_or(|last| release <= last)
+    }
+
+    /// A gate that is newer than the release does not apply to it.
+    pub fn is_enabled(&self, features: &Features) -> bool {
+        let release = features.release();
+        self.gates.iter().all(|gate| features.has(*gate) || gate.spec(release).is_none() && !gate.is_removed_in(release))
+    }
+
+    fn set(&mut self, flag: &str) -> Option<()> {
+        match flag.split_once(':')? {
+            ("since", release) => self.since = Some(release.parse().ok()?),
+            ("until", release) => self.until = Some(release.parse().ok()?),
+            ("gate", gates) => self.gates = gates.split(',').map(Gate::named).collect::<Option<_>>()?,
+            _ => return None,
+        }
+        Some(())
+    }
 }
 
 /// The type of a field, an item or a map's value.
@@ -118,6 +159,11 @@ impl TypeFacts {
 }
 
 impl TypeId {
+    /// The position in [`types`].
+    pub fn index(self) -> usize {
+        usize::from(self.0)
+    }
+
     pub fn facts(self) -> &'static TypeFacts {
         &table().types[usize::from(self.0)]
     }
@@ -198,23 +244,31 @@ fn parse(text: &'static str) -> Result<Table, String> {
     let mut pending: Option<(&'static str, Vec<Field>)> = None;
     for line in lines() {
         if let Some(head) = line.strip_prefix(':') {
-            types.extend(pending.replace((head, Vec::new())).map(finish));
+            types.extend(pending.replace((head, Vec::new())).map(finish).transpose()?);
         } else {
             let (_, fields) = pending.as_mut().ok_or("a field before any type")?;
             fields.push(shapes.field(line).ok_or_else(|| line.to_owned())?);
         }
     }
-    types.extend(pending.map(finish));
+    types.extend(pending.map(finish).transpose()?);
     Ok(Table { types, ids })
 }
 
-fn finish((head, mut fields): (&'static str, Vec<Field>)) -> TypeFacts {
+fn finish((head, mut fields): (&'static str, Vec<Field>)) -> Result<TypeFacts, String> {
     let (name, flags) = head.split_once(' ').unwrap_or((head, ""));
     fields.sort_unstable_by_key(|field| field.name);
     let mut by_path: Vec<u16> = (0_u16..).take(fields.len()).filter(|&at| !fields[usize::from(at)].path.is_empty()).collect();
     by_path.sort_unstable_by(|&a, &b| fields[usize::from(a)].path.cmp(&fields[usize::from(b)].path));
     let (fields, by_path) = (fields.into(), by_path.into());
-    TypeFacts { name, special: special(name), is_atomic: flags == "atomic", fields, by_path, layout: OnceLock::new() }
+    let (mut is_atomic, mut availability, mut stored_in) = (false, Availability::default(), Box::default());
+    for flag in flags.split_whitespace() {
+        match flag.strip_prefix("stored:") {
+            Some(releases) => stored_in = releases.split(',').map(|release| release.parse().ok()).collect::<Option<_>>().ok_or(head)?,
+            None if flag == "atomic" => is_atomic = true,
+            None => availability.set(flag).ok_or(head)?,
+        }
+    }
+    Ok(TypeFacts { name, special: special(name), is_atomic, availability, stored_in, fields, by_path, layout: OnceLock::new() })
 }
 
 fn special(name: &str) -> Special {
@@ -285,8 +339,10 @@ impl Shapes<'_> {
             strategy: Strategy::default(),
             default: None,
             values: Box::default(),
+            newer_values: Box::default(),
             is_value: false,
             omits_zero: false,
+            availability: Availability::default(),
         };
         for flag in words {
             set_flag(&mut field, flag)?;
@@ -300,7 +356,12 @@ fn set_flag(field: &mut Field, flag: &'static str) -> Option<()> {
         Some(("map", keys)) => field.list = ListType::Map(keys.split(',').collect()),
         Some(("merge", key)) => field.merge_key = Some(key),
         Some(("default", json)) => field.default = Some(serde_json::from_str(json).ok()?),
-        Some(("enum", values)) => field.values = values.split(',').collect(),
+        Some(("enum", values)) => {
+            let values = if values.contains("%20") { values.replace("%20", " ").leak() } else { values };
+            field.values = values.split(',').filter_map(|value| value.split('@').next()).collect();
+            let newer = values.split(',').filter_map(|value| value.split_once('@'));
+            field.newer_values = newer.map(|(value, first)| Some((value, first.parse().ok()?))).collect::<Option<_>>()?;
+        }
         _ => match flag {
             "set" => field.list = ListType::Set,
             "atomic" => field.is_atomic = true,
@@ -310,7 +371,7 @@ fn set_flag(field: &mut Field, flag: &'static str) -> Option<()> {
             "replace" => field.strategy.replace = true,
             "value" => field.is_value = true,
             "omitzero" => field.omits_zero = true,
-            _ => return None,
+            _ => field.availability.set(flag)?,
         },
     }
     Some(())
@@ -325,6 +386,7 @@ mod tests {
         let table = parse(TABLE).unwrap();
         assert!(table.types.len() > 600);
         for facts in &table.types {
+            assert!(facts.by_path().is_sorted_by(|a, b| a.path < b.path), "{} uses a protobuf number twice", facts.name);
             for pair in facts.fields.windows(2) {
                 assert!(pair[0].name < pair[1].name, "{} {}", facts.name, pair[0].name);
             }

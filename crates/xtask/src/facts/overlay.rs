@@ -11,11 +11,12 @@ pub struct Extra {
     pub markers: Vec<String>,
 }
 
-/// Lines of the file: `TYPE FIELD [=NUMBER] [MARKER...]`, `TYPE FLAG: FIELD...`, `TYPE atomic`, `TYPE json` (a type without protobuf form).
+/// Lines of the file: `TYPE FIELD [=NUMBER] [MARKER...]`, `TYPE FLAG: FIELD...`, `TYPE atomic`, `TYPE kind: FLAG...`, `TYPE json` (a type without protobuf form).
 #[derive(Default)]
 pub struct Overlay {
     fields: BTreeMap<(String, String), Extra>,
     atomic: Vec<String>,
+    kinds: BTreeMap<String, String>,
     json_only: Vec<String>,
 }
 
@@ -27,6 +28,7 @@ impl Overlay {
             let name = format!("io.k8s.{}", words.next().context("a line has words")?);
             match words.next().with_context(|| format!("{line}: no field"))? {
                 "atomic" => overlay.atomic.push(name),
+                "kind:" => overlay.kinds.entry(name).or_default().extend(words.flat_map(|flag| [" ", flag])),
                 "json" => overlay.json_only.push(name),
                 word if let Some(flag) = word.strip_suffix(':') => {
                     words.for_each(|field| {
@@ -49,6 +51,11 @@ impl Overlay {
 
     pub fn field(&self, type_name: &str, field: &str) -> Option<&Extra> {
         self.fields.get(&(type_name.to_owned(), field.to_owned()))
+    }
+
+    /// Each with a space before it.
+    pub fn kind_flags(&self, type_name: &str) -> &str {
+        self.kinds.get(type_name).map_or("", String::as_str)
     }
 
     pub fn is_atomic(&self, type_name: &str) -> bool {
