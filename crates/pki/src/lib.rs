@@ -14,6 +14,7 @@ pub mod key;
 pub mod kubeconfig;
 pub mod layout;
 mod peers;
+pub mod possession;
 pub mod request;
 pub mod service_account;
 pub mod tls;

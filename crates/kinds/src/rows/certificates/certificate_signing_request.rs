@@ -1,6 +1,7 @@
 //! CertificateSigningRequest.
 
 use api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition as Condition, CertificateSigningRequestStatus};
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -23,29 +24,29 @@ impl Kind for CertificateSigningRequest {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("spec.signerName")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.status.get_or_insert_default();
     }
 
     /// The user's name and groups are filled in by the API server, which knows them.
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(CertificateSigningRequestStatus::default());
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
         self.status = old.status.clone();
     }
 
     /// Approvals come through their own subresource.
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
         let conditions = |csr: &mut Self| csr.status.get_or_insert_default().conditions.take().unwrap_or_default();
         let kept = with_decisions_of(conditions(&mut old.clone()), conditions(self));
         self.status.get_or_insert_default().conditions = Some(kept).filter(|kept| !kept.is_empty());
     }
 
-    fn prepare_part(&mut self, part: &str, old: &Self) {
+    fn prepare_part(&mut self, part: &str, old: &Self, _: &Features) {
         if part == "approval" {
             let sent = self.status.take().and_then(|status| status.conditions);
             self.spec = old.spec.clone();
@@ -53,25 +54,31 @@ impl Kind for CertificateSigningRequest {
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         request_rules::spec(errors, &Path::new("spec"), &self.spec);
         request_rules::conditions(errors, conditions(self));
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("spec"), &self.spec, &old.spec);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if conditions(self) != conditions(old) {
             request_rules::conditions(errors, conditions(self));
         }
         request_rules::removed(errors, conditions(self), conditions(old));
+        for type_ in ["Approved", "Denied"] {
+            let count = |csr| conditions(csr).iter().filter(|condition| condition.type_ == type_).count();
+            if count(self) > count(old) {
+                errors.forbidden(&Path::new("status.conditions"), &format!("updates may not add a condition of type {type_:?}"));
+            }
+        }
         let certificate = |csr: &Self| csr.status.as_ref().and_then(|status| status.certificate.clone()).unwrap_or_default().0;
         request_rules::certificate(errors, &certificate(self), &certificate(old));
     }
 
-    fn validate_part(&self, part: &str, old: &Self, errors: &mut FieldErrors) {
+    fn validate_part(&self, part: &str, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if part == "approval" {
             request_rules::removed(errors, conditions(self), conditions(old));
         }
@@ -113,11 +120,12 @@ fn with_decisions_of(stored: Vec<Condition>, sent: Vec<Condition>) -> Vec<Condit
             kept.push(condition);
         } else if let Some(at) = decisions.iter().position(|stored| stored.type_ == condition.type_) {
             kept.push(decisions.remove(at));
+        } else {
+            // Validation refuses it.
+            kept.push(condition);
         }
     }
-    // Those that were left out come first, as they were made first.
-    decisions.append(&mut kept);
-    decisions
+    kept
 }
 
 fn is_decision(type_: &str) -> bool {
@@ -162,13 +170,11 @@ mod tests {
         let old = csr(json!([condition("Approved", "a")]));
         let check = |sent: Value, expected: Value| {
             let mut new = csr(sent);
-            new.prepare_status_update(&old);
+            new.prepare_status_update(&old, &Features::default());
             assert_eq!(new, csr(expected));
         };
         let (approved, failed) = (condition("Approved", "a"), condition("Failed", "f"));
         check(json!([approved, failed]), json!([approved, failed]));
         check(json!([failed, condition("Approved", "other")]), json!([failed, approved]));
-        check(json!([failed]), json!([approved, failed]));
-        check(json!([condition("Denied", "d"), approved]), json!([approved]));
     }
 }

@@ -2,7 +2,7 @@
 
 pub mod certificate_signing_request;
 mod cluster_trust_bundle;
-mod pod_certificate_request;
+pub mod pod_certificate_request;
 mod request_rules;
 
 use crate::row::{Row, TypedRow};
@@ -13,4 +13,7 @@ pub(super) static ROWS: &[&dyn Row] = &[
     &TypedRow::<api::certificates::v1beta1::ClusterTrustBundle>::new(),
     &TypedRow::<api::certificates::v1beta1::PodCertificateRequest>::new(),
     version_row!(api::certificates::v1beta1::ClusterTrustBundle, "v1alpha1", "io.k8s.api.certificates.v1alpha1.ClusterTrustBundle"),
+    version_row!(api::certificates::v1beta1::ClusterTrustBundle, "v1", "io.k8s.api.certificates.v1.ClusterTrustBundle"),
+    version_row!(api::certificates::v1beta1::PodCertificateRequest, "v1", "io.k8s.api.certificates.v1.PodCertificateRequest"),
+    version_row!(api::certificates::v1beta1::PodCertificateRequest, "v1alpha1", "io.k8s.api.certificates.v1alpha1.PodCertificateRequest"),
 ];
