@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod declared_features;
 pub mod devices;
 pub mod features;
 pub mod field;
@@ -11,9 +12,12 @@ pub mod legacy_token;
 pub mod names;
 pub mod quantity;
 pub mod quota;
+pub mod release;
 pub mod selector;
 pub mod status;
 pub mod sysctls;
+pub mod versions;
+pub mod virtual_ip;
 pub mod volumes;
 
 pub use field::{FieldError, FieldErrors, Path};

@@ -198,7 +198,7 @@ pub fn claim(claim: &PersistentVolumeClaim) -> Usage {
 /// The devices that it may get, by class. Of a request's alternatives only one is met, so each class counts with its largest.
 pub fn resource_claim(claim: &ResourceClaim) -> Usage {
     let mut usage = count("resource.k8s.io", "resourceclaims");
-    for request in claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten()) {
+    for request in claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.requests.iter().flatten()) {
         let exact = request.exactly.iter().map(|one| (&one.device_class_name, &one.allocation_mode, one.count));
         let alternatives = request.first_available.iter().flatten().map(|one| (&one.device_class_name, &one.allocation_mode, one.count));
         let mut most = Usage::new();

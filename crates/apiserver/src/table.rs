@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use api::features::Features;
 use hashbrown::HashMap;
 use kinds::selecting::SelectableFields;
 use kinds::{KindInfo, Row, RowRef};
@@ -56,6 +57,11 @@ impl Resource {
         self.row.info()
     }
 
+    /// The row whose version the datastore gets, if that is not the version of the collection.
+    pub fn storage_row(&self) -> Option<&'static dyn Row> {
+        self.row.in_release()?.storage()
+    }
+
     /// Whether stored bytes are in another version or group than this row's.
     pub fn is_converted(&self) -> bool {
         self.info().stored_as.is_some()
@@ -67,13 +73,16 @@ impl Resource {
 pub struct Table {
     groups: HashMap<&'static str, HashMap<&'static str, HashMap<&'static str, Arc<Resource>>>>,
     all: Vec<Arc<Resource>>,
+    /// Those that the built-in rows were made for.
+    pub features: Features,
     /// By storage prefix, without `/registry/`.
     collections: base::hash::HashMap<&'static str, Arc<Collection>>,
 }
 
 impl Table {
     pub fn new(rows: &[&'static dyn Row]) -> Self {
-        let mut table = Self::default();
+        let features = rows.first().and_then(|row| row.in_release()).map(|row| row.features().clone());
+        let mut table = Self { features: features.unwrap_or_default(), ..Self::default() };
         for row in rows {
             let info = row.info();
             let stored = info.stored_as.map_or(*row, |(group, version, resource)| {
@@ -108,6 +117,11 @@ impl Table {
 
     pub fn find(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Resource>> {
         self.groups.get(group)?.get(version)?.get(resource)
+    }
+
+    /// Any served version of a resource. They share one collection, whose bytes are in the version of the kind's Rust type.
+    pub fn find_stored(&self, group: &str, resource: &str) -> Option<&Arc<Resource>> {
+        self.groups.get(group)?.values().filter_map(|resources| resources.get(resource)).min_by_key(|resource| resource.id)
     }
 
     pub fn has_version(&self, group: &str, version: &str) -> bool {

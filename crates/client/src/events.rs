@@ -83,7 +83,7 @@ fn parse(line: &[u8], decoder: &Shared) -> Result<WatchEvent<AnyArc>> {
 }
 
 /// The body's lines without their ends. What follows the last one is an event that was cut off.
-fn lines(body: Body) -> impl Stream<Item = Result<Bytes>> + Send {
+pub fn lines(body: Body) -> impl Stream<Item = Result<Bytes>> + Send {
     let state = (body.into_data_stream(), Chunks::default());
     futures::stream::try_unfold(state, |(mut body, mut chunks)| async move {
         loop {

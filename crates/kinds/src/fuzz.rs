@@ -2,6 +2,7 @@
 //! never a panic, by each hook, patch and codec.
 
 use api::FieldErrors;
+use api::features::Features;
 use serde_json::{Map, Value, json};
 
 use crate::apply::{FieldManager, Owners};
@@ -189,9 +190,9 @@ pub fn object(data: &[u8]) -> bool {
 
 fn decoded(row: &dyn Row, value: &Value) -> Option<Box<dyn Object>> {
     let mut object = row.from_value(value).ok()?;
-    row.default_fields(object.as_mut());
+    row.default_fields(object.as_mut(), &Features::default());
     let once = object.to_value();
-    row.default_fields(object.as_mut());
+    row.default_fields(object.as_mut(), &Features::default());
     assert_eq!(object.to_value(), once, "defaults of defaults");
     Some(object)
 }
@@ -200,13 +201,13 @@ fn hooks(row: &dyn Row, new: &Value, old: &Value) -> bool {
     let Some(object) = decoded(row, new) else { return false };
     let created = {
         let mut created = object.clone_object();
-        row.prepare_create(created.as_mut());
-        crate::validation::created(row, created.as_ref(), &mut FieldErrors::default());
+        row.prepare_create(created.as_mut(), &Features::default());
+        crate::validation::created(row, created.as_ref(), &mut FieldErrors::default(), &Features::default());
         created
     };
     let columns = row.cells(created.as_ref(), jiff::Timestamp::UNIX_EPOCH);
     assert_eq!(columns.len(), row.columns().len(), "a cell for each column");
-    let _ = (crate::warnings::of(row, object.as_ref(), None), row.selectable_fields(&object.to_json()));
+    let _ = (crate::warnings::of(row, object.as_ref(), None, &Features::default()), row.selectable_fields(&object.to_json()));
     let _ = row.from_stored(row.to_stored(created.to_value()));
     let Some(old) = decoded(row, old) else { return true };
     let mut errors = FieldErrors::default();
@@ -215,14 +216,14 @@ fn hooks(row: &dyn Row, new: &Value, old: &Value) -> bool {
         prepare(updated.as_mut());
         updated
     };
-    let updated = with(&|updated| row.prepare_update(updated, old.as_ref()));
-    row.validate_update(updated.as_ref(), old.as_ref(), &mut errors);
+    let updated = with(&|updated| row.prepare_update(updated, old.as_ref(), &Features::default()));
+    row.validate_update(updated.as_ref(), old.as_ref(), &mut errors, &Features::default());
     let _ = row.spec_changed(updated.as_ref(), old.as_ref());
-    let updated = with(&|updated| row.prepare_status_update(updated, old.as_ref()));
-    row.validate_status_update(updated.as_ref(), old.as_ref(), &mut errors);
+    let updated = with(&|updated| row.prepare_status_update(updated, old.as_ref(), &Features::default()));
+    row.validate_status_update(updated.as_ref(), old.as_ref(), &mut errors, &Features::default());
     for part in row.info().subresources.iter().filter(|part| part.kind.is_none()) {
-        let updated = with(&|updated| row.prepare_part(updated, part.name, old.as_ref()));
-        row.validate_part(updated.as_ref(), part.name, old.as_ref(), &mut errors);
+        let updated = with(&|updated| row.prepare_part(updated, part.name, old.as_ref(), &Features::default()));
+        row.validate_part(updated.as_ref(), part.name, old.as_ref(), &mut errors, &Features::default());
     }
     true
 }

@@ -1,6 +1,7 @@
 //! `Kind`: what a resource is (`KindInfo`) with its pure hooks. A row of the table is a type that implements it; see docs/contributing/adding-a-kind.md.
 
 use api::FieldErrors;
+use api::features::Features;
 use api::meta::v1::{ObjectMeta, Time};
 use codec::Codec;
 use serde_json::Value;
@@ -122,6 +123,18 @@ impl KindInfo {
         if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
     }
 
+    /// Whether a delete responds with the object instead of a Status (upstream's ReturnDeletedObject).
+    pub fn returns_deleted_object(&self) -> bool {
+        const CORE: &[&str] =
+            &["pods", "services", "podtemplates", "resourcequotas", "serviceaccounts", "persistentvolumes", "persistentvolumeclaims"];
+        match self.group {
+            "" => CORE.contains(&self.resource),
+            // A CRD can add to these groups.
+            "storage.k8s.io" | "resource.k8s.io" => self.resource != "csistoragecapacities" && crate::facts::id_of(self.schema).is_some(),
+            _ => false,
+        }
+    }
+
     pub fn is_namespaced(&self) -> bool {
         self.scope == Scope::Namespaced
     }
@@ -150,37 +163,37 @@ pub trait Kind:
     const SELECTABLE: &'static [Selectable] = &[];
 
     /// Fills what the user left out. Idempotent. Runs on what users send and on what the store returns from an older version.
-    fn default_fields(&mut self) {}
+    fn default_fields(&mut self, _: &Features) {}
 
     /// Before a create: drop what users may not set (status, generated fields).
-    fn prepare_create(&mut self) {}
+    fn prepare_create(&mut self, _: &Features) {}
 
     /// Before an update of the main resource: keep what it may not change (status) from `old`.
-    fn prepare_update(&mut self, _old: &Self) {}
+    fn prepare_update(&mut self, _old: &Self, _: &Features) {}
 
     /// Before an update of the `status` subresource: `self` is what was sent; keep everything but status from `old`.
-    fn prepare_status_update(&mut self, _old: &Self) {}
+    fn prepare_status_update(&mut self, _old: &Self, _: &Features) {}
 
     /// Before an update of another part that is a subresource (`finalize`, `approval`, `resize`...): `self` is what was sent; keep everything
     /// but that part from `old`.
-    fn prepare_part(&mut self, _part: &str, _old: &Self) {}
+    fn prepare_part(&mut self, _part: &str, _old: &Self, _: &Features) {}
 
     /// Before the first delete of an object: add what must be done before it may go (finalizers), and say so in its status.
     fn prepare_delete(&mut self, _now: &Time) {}
 
     /// Rules on an object alone; metadata is checked by the pipeline for all kinds. On an update, what was wrong before may stay.
-    fn validate(&self, _errors: &mut FieldErrors) {}
+    fn validate(&self, _errors: &mut FieldErrors, _: &Features) {}
 
     /// Rules that hold for new objects alone; `validate` runs as well.
-    fn validate_create(&self, _errors: &mut FieldErrors) {}
+    fn validate_create(&self, _errors: &mut FieldErrors, _: &Features) {}
 
     /// Rules on the change; `validate` runs as well.
-    fn validate_update(&self, _old: &Self, _errors: &mut FieldErrors) {}
+    fn validate_update(&self, _old: &Self, _errors: &mut FieldErrors, _: &Features) {}
 
-    fn validate_status_update(&self, _old: &Self, _errors: &mut FieldErrors) {}
+    fn validate_status_update(&self, _old: &Self, _errors: &mut FieldErrors, _: &Features) {}
 
     /// Rules on the change of a part, after `prepare_part`; `validate` runs as well.
-    fn validate_part(&self, _part: &str, _old: &Self, _errors: &mut FieldErrors) {}
+    fn validate_part(&self, _part: &str, _old: &Self, _errors: &mut FieldErrors, _: &Features) {}
 
     /// Whether all that `validate` reads is as in `old`, where that is much quicker to tell than to validate.
     fn is_as_valid_as(&self, _old: &Self) -> bool {
@@ -193,7 +206,7 @@ pub trait Kind:
     }
 
     /// Texts for the `Warning` response header of a create, or of an update of `old`.
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         Vec::new()
     }
 

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod apply;
+mod changes;
 pub mod check;
 pub mod custom;
 pub mod defaults;
@@ -21,12 +22,15 @@ pub mod patch;
 pub mod printing;
 pub mod proto;
 pub mod read;
+pub mod releases;
 pub mod row;
 mod row_version;
 pub mod rows;
 mod scalars;
 pub mod schema;
 pub mod selecting;
+#[cfg(test)]
+mod spec;
 pub mod stamps;
 pub mod validation;
 pub mod warnings;

@@ -41,13 +41,13 @@ pub fn as_go(value: &mut Value, schema: Schema<'_>) {
             fields.retain(|name, value| {
                 while known.next_if(|field| field.name < name.as_str()).is_some() {}
                 let Some(field) = known.next_if(|field| field.name == name) else { return true };
-                as_go(value, Schema::Built { shape: field.shape, field: Some(field) });
+                as_go(value, Schema::built(field.shape, Some(field)));
                 !is_omitted(field, value)
             });
             for field in facts.fields.iter().filter(|field| field.is_value) {
                 if !fields.contains_key(field.name) {
                     let mut value = field.shape.zero().clone();
-                    as_go(&mut value, Schema::Built { shape: field.shape, field: Some(field) });
+                    as_go(&mut value, Schema::built(field.shape, Some(field)));
                     fields.insert(field.name.to_owned(), value);
                 }
             }
@@ -55,10 +55,10 @@ pub fn as_go(value: &mut Value, schema: Schema<'_>) {
         (Value::String(text), _) if shape.is_quantity() => scalars::canonicalize(text),
         (value @ Value::Number(_), _) if shape.is_quantity() => *value = scalars::canonical_quantity(&value.to_string()).into(),
         (Value::Object(entries), Shape::Map(inner)) => {
-            entries.values_mut().for_each(|value| as_go(value, Schema::Built { shape: *inner, field: None }));
+            entries.values_mut().for_each(|value| as_go(value, Schema::built(*inner, None)));
         }
         (Value::Array(items), Shape::List(inner)) => {
-            items.iter_mut().for_each(|item| as_go(item, Schema::Built { shape: *inner, field: None }));
+            items.iter_mut().for_each(|item| as_go(item, Schema::built(*inner, None)));
         }
         _ => {}
     }

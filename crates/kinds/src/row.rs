@@ -6,11 +6,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use api::FieldErrors;
+use api::features::Features;
 use api::meta::v1::{ObjectMeta, Time};
 use codec::{Codec, Fields};
 use serde_json::Value;
 
 use crate::kind::{Column, Kind, KindInfo};
+use crate::releases::ReleaseRow;
 use crate::schema::Schema;
 use crate::selecting;
 
@@ -30,6 +32,13 @@ pub trait Object: Any + Send + Sync {
     }
     fn parts_mut(&mut self) -> Option<&mut dyn Fields> {
         None
+    }
+    /// The parts of the Rust value, even if the object's JSON has another form.
+    fn typed_parts(&self) -> Option<&dyn Fields> {
+        self.parts()
+    }
+    fn typed_parts_mut(&mut self) -> Option<&mut dyn Fields> {
+        self.parts_mut()
     }
 }
 
@@ -115,6 +124,14 @@ pub trait Row: Send + Sync {
     fn schema(&self) -> Option<Schema<'_>> {
         Schema::of(self.info().schema)
     }
+    /// The OpenAPI name of the objects' Rust type, which may be another version's.
+    fn type_name(&self) -> &'static str {
+        self.info().schema
+    }
+    /// `Some` for a built-in row as one release serves it.
+    fn in_release(&self) -> Option<&ReleaseRow> {
+        None
+    }
     fn scale(&self) -> ScalePaths<'_> {
         ScalePaths::DEFAULT
     }
@@ -132,25 +149,25 @@ pub trait Row: Send + Sync {
         None
     }
     fn from_value(&self, value: &Value) -> Result<Box<dyn Object>, DecodeError>;
-    fn default_fields(&self, object: &mut dyn Object);
-    fn prepare_create(&self, object: &mut dyn Object);
-    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object);
-    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object);
-    fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object);
+    fn default_fields(&self, object: &mut dyn Object, features: &Features);
+    fn prepare_create(&self, object: &mut dyn Object, features: &Features);
+    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object, features: &Features);
+    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object, features: &Features);
+    fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object, features: &Features);
     fn prepare_delete(&self, object: &mut dyn Object, now: &Time);
-    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors);
+    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors, features: &Features);
     /// The rules of `validate` on an object that takes the place of `old`, whose faults may stay.
-    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors);
-    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors);
-    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors);
-    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors);
-    fn validate_part(&self, object: &dyn Object, part: &str, old: &dyn Object, errors: &mut FieldErrors);
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features);
+    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors, features: &Features);
+    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features);
+    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features);
+    fn validate_part(&self, object: &dyn Object, part: &str, old: &dyn Object, errors: &mut FieldErrors, features: &Features);
     fn spec_changed(&self, object: &dyn Object, old: &dyn Object) -> bool;
     /// What field selectors may name beside metadata.name and metadata.namespace.
     fn selectable_names(&self) -> Vec<&'static str>;
     /// The values of these fields in an object's stored JSON, in the same order.
     fn selectable_fields(&self, json: &[u8]) -> Result<Vec<String>, DecodeError>;
-    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String>;
+    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>, features: &Features) -> Vec<String>;
     /// From the JSON of the row that `info().stored_as` names; the identity where there is none.
     fn from_stored(&self, stored: Value) -> Value;
     /// Prunes and defaults a custom object by the schema of the version that it is stored in, which precedes any conversion.
@@ -236,54 +253,54 @@ impl<K: Kind> Row for TypedRow<K> {
         Ok(Box::new(value))
     }
 
-    fn default_fields(&self, object: &mut dyn Object) {
-        typed_mut::<K>(object).default_fields();
+    fn default_fields(&self, object: &mut dyn Object, features: &Features) {
+        typed_mut::<K>(object).default_fields(features);
     }
 
-    fn prepare_create(&self, object: &mut dyn Object) {
-        typed_mut::<K>(object).prepare_create();
+    fn prepare_create(&self, object: &mut dyn Object, features: &Features) {
+        typed_mut::<K>(object).prepare_create(features);
     }
 
-    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object) {
-        typed_mut::<K>(object).prepare_update(typed(old));
+    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object, features: &Features) {
+        typed_mut::<K>(object).prepare_update(typed(old), features);
     }
 
-    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object) {
-        typed_mut::<K>(object).prepare_status_update(typed(old));
+    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object, features: &Features) {
+        typed_mut::<K>(object).prepare_status_update(typed(old), features);
     }
 
-    fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object) {
-        typed_mut::<K>(object).prepare_part(part, typed(old));
+    fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object, features: &Features) {
+        typed_mut::<K>(object).prepare_part(part, typed(old), features);
     }
 
     fn prepare_delete(&self, object: &mut dyn Object, now: &Time) {
         typed_mut::<K>(object).prepare_delete(now);
     }
 
-    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors) {
-        typed::<K>(object).validate(errors);
+    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+        typed::<K>(object).validate(errors, features);
     }
 
-    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
         if !typed::<K>(object).is_as_valid_as(typed(old)) {
-            crate::validation::still_valid(self, object, old, errors);
+            crate::validation::still_valid(self, object, old, errors, features);
         }
     }
 
-    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
-        typed::<K>(object).validate_create(errors);
+    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+        typed::<K>(object).validate_create(errors, features);
     }
 
-    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        typed::<K>(object).validate_update(typed(old), errors);
+    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+        typed::<K>(object).validate_update(typed(old), errors, features);
     }
 
-    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        typed::<K>(object).validate_status_update(typed(old), errors);
+    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+        typed::<K>(object).validate_status_update(typed(old), errors, features);
     }
 
-    fn validate_part(&self, object: &dyn Object, part: &str, old: &dyn Object, errors: &mut FieldErrors) {
-        typed::<K>(object).validate_part(part, typed(old), errors);
+    fn validate_part(&self, object: &dyn Object, part: &str, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+        typed::<K>(object).validate_part(part, typed(old), errors, features);
     }
 
     fn spec_changed(&self, object: &dyn Object, old: &dyn Object) -> bool {
@@ -298,8 +315,8 @@ impl<K: Kind> Row for TypedRow<K> {
         selecting::read(json, K::SELECTABLE).ok_or_else(|| DecodeError::of_text(json))
     }
 
-    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String> {
-        typed::<K>(object).warnings(old.map(typed))
+    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>, features: &Features) -> Vec<String> {
+        typed::<K>(object).warnings(old.map(typed), features)
     }
 
     fn from_stored(&self, stored: Value) -> Value {

@@ -4,7 +4,9 @@
 use std::any::Any;
 
 use api::FieldErrors;
+use api::features::Features;
 use api::meta::v1::{ObjectMeta, Time};
+use codec::Fields;
 use serde_json::Value;
 
 use crate::kind::{Column, KindInfo};
@@ -29,12 +31,13 @@ struct Words {
 }
 
 impl Words {
-    fn own(self, mut value: Value) -> Value {
-        value["apiVersion"] = format!("{}/{}", self.group, self.version).into();
+    fn own(self, value: &mut Value) {
+        let api_version = format!("{}/{}", self.group, self.version);
+        api::versions::from_typed(&api_version, value);
+        value["apiVersion"] = api_version.into();
         if let Some((own, _)) = self.shapes {
-            own(&mut value);
+            own(value);
         }
-        value
     }
 }
 
@@ -55,6 +58,7 @@ impl VersionRow {
 
     fn stored(&self, mut value: Value) -> Value {
         value["apiVersion"] = self.of.info().api_version().into();
+        api::versions::to_typed(&self.info.api_version(), &mut value);
         if let Some((_, stored)) = self.words.shapes {
             stored(&mut value);
         }
@@ -62,13 +66,13 @@ impl VersionRow {
     }
 }
 
-/// An object of the other row that speaks of itself in this version.
-struct Reworded {
-    inner: Box<dyn Object>,
-    words: Words,
+/// An object whose JSON is not that of its Rust type.
+pub struct Reworded<F> {
+    pub inner: Box<dyn Object>,
+    pub rewrite: F,
 }
 
-impl Object for Reworded {
+impl<F: Fn(&mut Value) + Copy + Send + Sync + 'static> Object for Reworded<F> {
     fn meta(&self) -> &ObjectMeta {
         self.inner.meta()
     }
@@ -82,11 +86,13 @@ impl Object for Reworded {
     }
 
     fn to_value(&self) -> Value {
-        self.words.own(self.inner.to_value())
+        let mut value = self.inner.to_value();
+        (self.rewrite)(&mut value);
+        value
     }
 
     fn clone_object(&self) -> Box<dyn Object> {
-        Box::new(Self { inner: self.inner.clone_object(), words: self.words })
+        Box::new(Self { inner: self.inner.clone_object(), rewrite: self.rewrite })
     }
 
     fn as_any(&self) -> &dyn Any {
@@ -96,6 +102,87 @@ impl Object for Reworded {
     fn as_any_mut(&mut self) -> &mut dyn Any {
         self.inner.as_any_mut()
     }
+
+    fn typed_parts(&self) -> Option<&dyn Fields> {
+        self.inner.typed_parts()
+    }
+
+    fn typed_parts_mut(&mut self) -> Option<&mut dyn Fields> {
+        self.inner.typed_parts_mut()
+    }
+}
+
+/// The hooks of a `Row` that wraps the row `self.of`.
+macro_rules! forward_hooks {
+    () => {
+        fn type_name(&self) -> &'static str {
+            self.of.type_name()
+        }
+
+        fn default_fields(&self, object: &mut dyn Object, features: &Features) {
+            self.of.default_fields(object, features);
+        }
+
+        fn prepare_create(&self, object: &mut dyn Object, features: &Features) {
+            self.of.prepare_create(object, features);
+        }
+
+        fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object, features: &Features) {
+            self.of.prepare_update(object, old, features);
+        }
+
+        fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object, features: &Features) {
+            self.of.prepare_status_update(object, old, features);
+        }
+
+        fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object, features: &Features) {
+            self.of.prepare_part(object, part, old, features);
+        }
+
+        fn prepare_delete(&self, object: &mut dyn Object, now: &Time) {
+            self.of.prepare_delete(object, now);
+        }
+
+        fn validate(&self, object: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+            self.of.validate(object, errors, features);
+        }
+
+        fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+            self.of.validate_again(object, old, errors, features);
+        }
+
+        fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+            self.of.validate_create(object, errors, features);
+        }
+
+        fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+            self.of.validate_update(object, old, errors, features);
+        }
+
+        fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+            self.of.validate_status_update(object, old, errors, features);
+        }
+
+        fn validate_part(&self, object: &dyn Object, part: &str, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+            self.of.validate_part(object, part, old, errors, features);
+        }
+
+        fn spec_changed(&self, object: &dyn Object, old: &dyn Object) -> bool {
+            self.of.spec_changed(object, old)
+        }
+
+        fn selectable_names(&self) -> Vec<&'static str> {
+            self.of.selectable_names()
+        }
+
+        fn selectable_fields(&self, json: &[u8]) -> Result<Vec<String>, DecodeError> {
+            self.of.selectable_fields(json)
+        }
+
+        fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>, features: &Features) -> Vec<String> {
+            self.of.warnings(object, old, features)
+        }
+    };
 }
 
 impl Row for VersionRow {
@@ -111,75 +198,16 @@ impl Row for VersionRow {
         if !value.is_object() {
             return Err(DecodeError("it is no object".into()));
         }
-        Ok(Box::new(Reworded { inner: self.of.from_value(&self.stored(value.clone()))?, words: self.words }))
+        let words = self.words;
+        Ok(Box::new(Reworded {
+            inner: self.of.from_value(&self.stored(value.clone()))?,
+            rewrite: move |value: &mut Value| words.own(value),
+        }))
     }
 
-    fn default_fields(&self, object: &mut dyn Object) {
-        self.of.default_fields(object);
-    }
-
-    fn prepare_create(&self, object: &mut dyn Object) {
-        self.of.prepare_create(object);
-    }
-
-    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object) {
-        self.of.prepare_update(object, old);
-    }
-
-    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object) {
-        self.of.prepare_status_update(object, old);
-    }
-
-    fn prepare_part(&self, object: &mut dyn Object, part: &str, old: &dyn Object) {
-        self.of.prepare_part(object, part, old);
-    }
-
-    fn prepare_delete(&self, object: &mut dyn Object, now: &Time) {
-        self.of.prepare_delete(object, now);
-    }
-
-    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors) {
-        self.of.validate(object, errors);
-    }
-
-    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        self.of.validate_again(object, old, errors);
-    }
-
-    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
-        self.of.validate_create(object, errors);
-    }
-
-    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        self.of.validate_update(object, old, errors);
-    }
-
-    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
-        self.of.validate_status_update(object, old, errors);
-    }
-
-    fn validate_part(&self, object: &dyn Object, part: &str, old: &dyn Object, errors: &mut FieldErrors) {
-        self.of.validate_part(object, part, old, errors);
-    }
-
-    fn spec_changed(&self, object: &dyn Object, old: &dyn Object) -> bool {
-        self.of.spec_changed(object, old)
-    }
-
-    fn selectable_names(&self) -> Vec<&'static str> {
-        self.of.selectable_names()
-    }
-
-    fn selectable_fields(&self, json: &[u8]) -> Result<Vec<String>, DecodeError> {
-        self.of.selectable_fields(json)
-    }
-
-    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String> {
-        self.of.warnings(object, old)
-    }
-
-    fn from_stored(&self, stored: Value) -> Value {
-        self.words.own(stored)
+    fn from_stored(&self, mut stored: Value) -> Value {
+        self.words.own(&mut stored);
+        stored
     }
 
     fn to_stored(&self, own: Value) -> Value {
@@ -193,6 +221,8 @@ impl Row for VersionRow {
     fn cells(&self, object: &dyn Object, now: jiff::Timestamp) -> Vec<Value> {
         self.of.cells(object, now)
     }
+
+    forward_hooks!();
 }
 
 /// The row of the kind `$kind` in another version: its type is `$kind`'s, its schema its own.
@@ -206,4 +236,4 @@ macro_rules! version_row {
     }};
 }
 
-pub(crate) use version_row;
+pub(crate) use {forward_hooks, version_row};

@@ -1,6 +1,7 @@
 //! `Schema`: what is known of the value at some place of an object, for walks that merge, own, prune or check values.
 //! Built-in kinds answer from `facts`, others from their structural OpenAPI. Must not look at values but to name list items.
 
+use api::release::Release;
 use serde_json::Value;
 
 use crate::facts::{self, Field, ListType, Shape, Special, TypeFacts};
@@ -23,7 +24,8 @@ pub enum Merge<'s> {
 #[derive(Clone, Copy, Debug)]
 pub enum Schema<'s> {
     /// A place in a built-in type. The field is there unless the place is an item, a map's value or the root.
-    Built { shape: Shape, field: Option<&'static Field> },
+    /// With a release, only the fields of that release are known.
+    Built { shape: Shape, field: Option<&'static Field>, release: Option<Release> },
     /// An OpenAPI v3 schema of a CustomResourceDefinition.
     Structural(&'s Value),
     /// The same for an item of a list that preserves unknown fields: so does the item.
@@ -42,7 +44,16 @@ pub enum Keys<'s> {
 impl Schema<'static> {
     /// The schema of a built-in type: `io.k8s.api.apps.v1.Deployment`.
     pub fn of(name: &str) -> Option<Self> {
-        facts::id_of(name).map(|id| Self::Built { shape: Shape::Type(id), field: None })
+        facts::id_of(name).map(|id| Self::built(Shape::Type(id), None))
+    }
+
+    /// As `of`, with only the fields that one release has.
+    pub fn in_release(name: &str, release: Release) -> Option<Self> {
+        facts::id_of(name).map(|id| Self::Built { shape: Shape::Type(id), field: None, release: Some(release) })
+    }
+
+    pub fn built(shape: Shape, field: Option<&'static Field>) -> Self {
+        Self::Built { shape, field, release: None }
     }
 
     /// The schema of a built-in kind, bodies of subresources included: `apps/v1`, `Deployment`.
@@ -55,7 +66,7 @@ impl Schema<'static> {
 impl<'s> Schema<'s> {
     pub fn merge(self) -> Merge<'s> {
         match self {
-            Self::Built { shape, field } => merge_of_built(shape, field),
+            Self::Built { shape, field, .. } => merge_of_built(shape, field),
             Self::Structural(schema) | Self::Preserving(schema) => merge_of_structural(schema),
             Self::Untyped => Merge::Deduced,
         }
@@ -64,12 +75,15 @@ impl<'s> Schema<'s> {
     /// The schema of a field or of a map's value, and whether it is a named field. None: no such field.
     pub fn child(self, name: &str) -> Option<(Schema<'s>, bool)> {
         match self {
-            Self::Built { shape: Shape::Map(value), .. } => Some((Self::Built { shape: *value, field: None }, false)),
+            Self::Built { shape: Shape::Map(value), release, .. } => Some((Self::Built { shape: *value, field: None, release }, false)),
             Self::Built { shape: Shape::Any, .. } | Self::Untyped => Some((Self::Untyped, false)),
-            Self::Built { shape: Shape::Type(id), .. } => {
+            Self::Built { shape: Shape::Type(id), release, .. } => {
                 let facts = id.facts();
                 match facts.special {
-                    Special::None => facts.field(name).map(|field| (Self::Built { shape: field.shape, field: Some(field) }, true)),
+                    Special::None => {
+                        let field = facts.field(name).filter(|field| release.is_none_or(|release| field.availability.is_in(release)))?;
+                        Some((Self::Built { shape: field.shape, field: Some(field), release }, true))
+                    }
                     Special::RawExtension | Special::FieldsV1 | Special::Json => Some((Self::Untyped, false)),
                     Special::JsonSchemaPropsOrArray | Special::JsonSchemaPropsOrBool | Special::JsonSchemaPropsOrStringArray => {
                         Schema::of("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps")?.child(name)
@@ -86,7 +100,7 @@ impl<'s> Schema<'s> {
     /// The schema of a list's items.
     pub fn item(self) -> Schema<'s> {
         match self {
-            Self::Built { shape: Shape::List(item), .. } => Self::Built { shape: *item, field: None },
+            Self::Built { shape: Shape::List(item), release, .. } => Self::Built { shape: *item, field: None, release },
             Self::Structural(schema) | Self::Preserving(schema) => {
                 let preserves = matches!(self, Self::Preserving(_)) || preserves_unknown(schema);
                 schema.get("items").map_or(Self::Untyped, if preserves { Self::Preserving } else { Self::Structural })

@@ -111,7 +111,7 @@ mod tests {
         ("certificates.k8s.io", "certificatesigningrequests", "spec.signerName"),
         ("certificates.k8s.io", "clustertrustbundles", "spec.signerName"),
         ("certificates.k8s.io", "podcertificaterequests", "spec.nodeName spec.podName spec.signerName"),
-        ("resource.k8s.io", "resourceslices", "spec.driver spec.nodeName"),
+        ("resource.k8s.io", "resourceslices", "spec.driver spec.nodeName spec.pool.name"),
     ];
 
     #[test]

@@ -38,7 +38,7 @@ pub fn usage(claim: &ResourceClaim, classes: &[impl Borrow<DeviceClass>], charge
     for (class, count) in usage.iter().filter_map(|(name, count)| Some((name.strip_suffix(DEVICES)?, *count))) {
         add(&mut extended, format!("requests.deviceclass.resource.kubernetes.io/{class}"), count);
         let class = classes.iter().map(Borrow::<DeviceClass>::borrow).find(|one| one.metadata.name.as_deref() == Some(class));
-        if let Some(name) = class.and_then(|class| class.spec.extended_resource_name.as_ref()) {
+        if let Some(name) = class.and_then(|class| class.spec.as_ref()?.extended_resource_name.as_ref()) {
             add(&mut extended, format!("requests.{name}"), count);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use api::features::{Features, Gate};
 use kinds::custom::versions::rank;
 use kinds::{KindInfo, Subresource};
 use serde_json::{Value, json};
@@ -32,28 +33,19 @@ fn group_names(table: &Table) -> Vec<&'static str> {
     found
 }
 
-pub fn paths(table: &Table) -> Value {
+pub fn paths(table: &Table, diagnostics: impl IntoIterator<Item = impl ToString>) -> Value {
     let mut paths = vec!["/.well-known/openid-configuration".to_owned(), "/api".into(), "/api/v1".into(), "/apis".into()];
     for group in group_names(table) {
         paths.push(format!("/apis/{group}"));
         paths.extend(versions(table, group).iter().map(|version| format!("/apis/{group}/{version}")));
     }
-    for path in [
-        "/flagz",
-        "/healthz",
-        "/livez",
-        "/metrics",
-        "/metrics/slis",
-        "/openapi/v2",
-        "/openapi/v3",
-        "/openid/v1/jwks",
-        "/readyz",
-        "/statusz",
-        "/version",
-    ] {
+    for path in ["/healthz", "/livez", "/metrics", "/metrics/slis", "/openapi/v2", "/openapi/v3", "/openid/v1/jwks", "/readyz", "/version"]
+    {
         paths.push(path.to_owned());
     }
+    paths.extend(diagnostics.into_iter().map(|path| path.to_string()));
     paths.sort();
+    paths.dedup();
     json!({ "paths": paths })
 }
 
@@ -93,7 +85,7 @@ pub fn resources(table: &Table, group: &str, version: &str) -> Option<Value> {
     let mut list: Vec<Value> = Vec::new();
     for resource in of_version(table, group, version) {
         let info = resource.info();
-        list.push(resource_entry(info));
+        list.push(resource_entry(resource, &table.features));
         list.extend(info.subresources.iter().map(|sub| subresource_entry(info, sub)));
     }
     list.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
@@ -105,7 +97,8 @@ fn of_version<'t>(table: &'t Table, group: &'t str, version: &'t str) -> impl It
     table.all().iter().map(AsRef::as_ref).filter(move |r: &&Resource| r.info().group == group && r.info().version == version)
 }
 
-fn resource_entry(info: &KindInfo) -> Value {
+fn resource_entry(resource: &Resource, features: &Features) -> Value {
+    let info = resource.info();
     let mut entry = json!({
         "name": info.resource,
         "singularName": info.singular,
@@ -119,17 +112,19 @@ fn resource_entry(info: &KindInfo) -> Value {
     if !info.categories.is_empty() {
         entry["categories"] = json!(info.categories);
     }
-    if !info.storage_prefix.is_empty() {
-        entry["storageVersionHash"] = storage_hash(info).into();
+    if !info.storage_prefix.is_empty() && features.has(Gate::StorageVersionHash) {
+        entry["storageVersionHash"] = storage_hash(resource).into();
     }
     entry
 }
 
 /// Upstream: StorageVersionHash in apiserver/pkg/endpoints/discovery/storageversionhash.go.
-fn storage_hash(info: &KindInfo) -> String {
+fn storage_hash(resource: &Resource) -> String {
     use base64::Engine;
     use sha2::{Digest, Sha256};
+    let info = resource.info();
     let (group, version) = info.stored_as.map_or((info.group, info.version), |(group, version, _)| (group, version));
+    let version = resource.storage_row().map_or(version, |row| row.info().version);
     let sum = Sha256::digest(format!("{group}/{version}/{}", info.kind));
     base64::engine::general_purpose::STANDARD.encode(&sum[..8])
 }

@@ -9,6 +9,8 @@ pub mod pages;
 use std::sync::{Arc, OnceLock};
 
 use api::StatusError;
+use api::features::Gate;
+use api::release::Release;
 use bytes::Bytes;
 use http::header::{ETAG, HeaderValue, IF_NONE_MATCH, VARY};
 use http::{Request, Response};
@@ -26,9 +28,9 @@ use crate::transport::negotiate::{Media, View};
 use crate::transport::query::Query;
 use crate::transport::response::{self, no_such_page};
 
-pub const GIT_VERSION: &str = "v1.36.0";
 const PLATFORM: &str = if cfg!(target_arch = "aarch64") { "linux/arm64" } else { "linux/amd64" };
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const AGGREGATED_BETA: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 
 /// A document with its ETag.
 pub struct Document {
@@ -73,6 +75,11 @@ impl Documents {
         };
         Self { core: OnceLock::new(), groups: OnceLock::new(), openapi: Arc::new(openapi), table, merged }
     }
+
+    fn aggregated(&self, path: &str) -> Value {
+        let own = documents::aggregated(&self.table, path == "/api");
+        if path == "/api" { own } else { self.merged.aggregated(own) }
+    }
 }
 
 impl Discovery {
@@ -103,28 +110,30 @@ pub async fn serve(core: Arc<Core>, request: Request<()>) -> Result<Response<Bod
             return Ok(core.health.serve(path, None, &query));
         }
         "/healthz" | "/livez" => return Ok(core.health.serve(path, None, &query)),
-        "/flagz" => return pages::flags(core, request),
-        "/statusz" => return pages::status(core, request),
-        "/version" => return json(request, &query, &version()),
+        "/flagz" | "/statusz" => return Ok(pages::diagnostics(core, request).await),
+        "/version" => return json(request, &query, &version(core.features.release())),
         "/metrics" => {
             for (store, source) in core.cache.sources().enumerate() {
                 if let Ok(status) = source.storage.status().await {
                     core.metrics.store_size(store).set(status.db_size);
                 }
             }
-            return Ok(metrics(core.metrics.text().map_err(StatusError::internal)?));
+            return Ok(pages::diagnostics(core, request).await);
         }
         "/metrics/slis" => return Ok(metrics(core.health.metrics().map_err(StatusError::internal)?)),
         "/.well-known/openid-configuration" => return key_document(core.auth.tokens.openid_configuration(), "application/json"),
         "/openid/v1/jwks" => return key_document(core.auth.tokens.jwks(), "application/jwk-set+json"),
-        "/" => return json(request, &query, &documents.merged.paths(documents::paths(&documents.table))),
-        "/api" | "/apis" if wants_aggregated(request) => {
-            let Documents { table, merged, .. } = &*documents;
-            let document = match path {
-                "/api" => documents.core.get_or_init(|| Document::new(&documents::aggregated(table, true))),
-                _ => documents.groups.get_or_init(|| Document::new(&merged.aggregated(documents::aggregated(table, false)))),
-            };
-            return Ok(aggregated(request, document));
+        "/" => return json(request, &query, &documents.merged.paths(documents::paths(&documents.table, core.diagnostics.paths()))),
+        "/api" | "/apis" if wants_aggregated(request, "v=v2") => {
+            let cached = if path == "/api" { &documents.core } else { &documents.groups };
+            let document = cached.get_or_init(|| Document::new(&documents.aggregated(path)));
+            let with_peers = if path == "/apis" { core.peers.merge_discovery(request.headers(), &document.body) } else { None };
+            return Ok(aggregated(request, with_peers.as_ref().map(Document::new).as_ref().unwrap_or(document), AGGREGATED));
+        }
+        "/api" | "/apis" if !core.features.has(Gate::AggregatedDiscoveryRemoveBetaType) && wants_aggregated(request, "v=v2beta1") => {
+            let mut list = documents.aggregated(path);
+            list["apiVersion"] = "apidiscovery.k8s.io/v2beta1".into();
+            return Ok(aggregated(request, &Document::new(&list), AGGREGATED_BETA));
         }
         "/api" => return json(request, &query, &documents::core_versions(&core.options)),
         "/apis" => return json(request, &query, &documents.merged.groups(documents::groups(&documents.table))),
@@ -173,20 +182,20 @@ fn key_document(document: Option<Bytes>, content_type: &'static str) -> Result<R
     Ok(document.map_or_else(no_such_page, |body| response::respond(200, HeaderValue::from_static(content_type), body)))
 }
 
-fn wants_aggregated(request: &Request<()>) -> bool {
+fn wants_aggregated(request: &Request<()>, version: &str) -> bool {
     let accept = request.headers().get(http::header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or_default();
     accept.split(',').any(|clause| {
         let mut parts = clause.split(';').map(str::trim);
         parts.next() == Some("application/json") && {
             let parameters: Vec<&str> = parts.collect();
-            ["g=apidiscovery.k8s.io", "v=v2", "as=APIGroupDiscoveryList"].iter().all(|p| parameters.contains(p))
+            ["g=apidiscovery.k8s.io", version, "as=APIGroupDiscoveryList"].iter().all(|p| parameters.contains(p))
         }
     })
 }
 
-fn aggregated(request: &Request<()>, document: &Document) -> Response<Body> {
+fn aggregated(request: &Request<()>, document: &Document, media_type: &'static str) -> Response<Body> {
     let fresh = request.headers().get(IF_NONE_MATCH).is_some_and(|tag| *tag == document.etag);
-    let kind = HeaderValue::from_static(AGGREGATED);
+    let kind = HeaderValue::from_static(media_type);
     let mut response =
         if fresh { response::respond(304, kind, Body::empty()) } else { response::respond(200, kind, document.body.clone()) };
     response.headers_mut().insert(ETAG, document.etag.clone());
@@ -194,15 +203,15 @@ fn aggregated(request: &Request<()>, document: &Document) -> Response<Body> {
     response
 }
 
-fn version() -> Value {
+fn version(release: Release) -> Value {
     serde_json::json!({
         "major": "1",
-        "minor": "36",
+        "minor": release.minor().to_string(),
         "emulationMajor": "1",
-        "emulationMinor": "36",
+        "emulationMinor": release.minor().to_string(),
         "minCompatibilityMajor": "1",
-        "minCompatibilityMinor": "35",
-        "gitVersion": GIT_VERSION,
+        "minCompatibilityMinor": (release.minor() - 1).to_string(),
+        "gitVersion": release.git_version(),
         "gitCommit": "",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",

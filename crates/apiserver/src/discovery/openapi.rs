@@ -127,7 +127,7 @@ fn make(table: &Table, merged: &Merged, path: &str, form: Form, others: &[Descri
     let rows: &[&dyn Row] = &table.all().iter().map(|resource| &*resource.row as &dyn Row).collect::<Vec<_>>();
     match (path, form) {
         ("/openapi/v2", _) => {
-            let mut document = kinds::openapi::v2(rows);
+            let mut document = kinds::openapi::v2(rows, &table.features);
             others.iter().for_each(|other| other.add_to(&mut document));
             let is_json = form == Form::Json;
             return Some(if is_json { document.to_string().into() } else { kinds::openapi::v2_protobuf(&document) });
@@ -137,10 +137,10 @@ fn make(table: &Table, merged: &Merged, path: &str, form: Form, others: &[Descri
     }
     let rest = path.strip_prefix("/openapi/v3/")?;
     if let Some(version) = rest.strip_prefix("api/") {
-        return kinds::openapi::v3(rows, "", version);
+        return kinds::openapi::v3(rows, "", version, &table.features);
     }
     let (group, version) = rest.strip_prefix("apis/")?.split_once('/')?;
-    kinds::openapi::v3(rows, group, version)
+    kinds::openapi::v3(rows, group, version, &table.features)
 }
 
 /// The resources of each path below `/openapi/v3`.
@@ -154,9 +154,10 @@ fn by_document(table: &Table) -> BTreeMap<String, Vec<&Resource>> {
 
 /// `/openapi/v3`: the URL of each document, with a hash that changes when the document does. Reads only new resources' schemas.
 fn index(table: &Table) -> Value {
-    let mut paths = Map::new();
+    let (mut paths, features) = (Map::new(), format!("{:?}", table.features));
     for (path, resources) in by_document(table) {
-        let mut hash = Sha256::new();
+        // Clients cache by URL, and the release and its gates decide what the built-in schemas have.
+        let mut hash = Sha256::new_with_prefix(&features);
         for resource in resources {
             hash.update(resource.digest.get_or_init(|| kinds::openapi::digest(&*resource.row)));
         }

@@ -1,20 +1,8 @@
 //! Which built-in APIs are served: `--runtime-config`, and feature gates for what is not stable (apiserver/pkg/server/resourceconfig).
 
 use api::features::{Features, boolean};
+use api::release::Release;
 use kinds::{KindInfo, Row};
-
-/// Features without which these resources are not served, whatever `--runtime-config` says.
-const GATES: &[(&str, &str)] = &[
-    ("clustertrustbundles", "ClusterTrustBundle"),
-    ("devicetaintrules", "DRADeviceTaintRules"),
-    ("leasecandidates", "CoordinatedLeaderElection"),
-    ("podcertificaterequests", "PodCertificateRequest"),
-    ("podgroups", "GenericWorkload"),
-    ("resourcepoolstatusrequests", "DRAResourcePoolStatus"),
-    ("storageversionmigrations", "StorageVersionMigrator"),
-    ("storageversions", "StorageVersionAPI"),
-    ("workloads", "GenericWorkload"),
-];
 
 /// Where the server keeps objects of its own.
 const NEEDED: &[&str] = &[
@@ -43,14 +31,14 @@ fn stage(version: &str) -> Stage {
     }
 }
 
-/// The features that act here.
-pub fn acting() -> Vec<&'static str> {
-    GATES.iter().map(|(_, feature)| *feature).collect()
-}
-
 /// The rows to serve.
 pub fn rows(config: &[String], features: &Features) -> Result<Vec<&'static dyn Row>, String> {
-    let config = config.iter().map(|pair| pair.trim()).filter(|pair| !pair.is_empty()).map(setting).collect::<Result<Vec<_>, _>>()?;
+    let config = config
+        .iter()
+        .map(|pair| pair.trim())
+        .filter(|pair| !pair.is_empty())
+        .map(|pair| setting(pair, features.release()))
+        .collect::<Result<Vec<_>, _>>()?;
     if let [("api/all", false)] = config[..] {
         return Err("invalid key with only api/all=false".into());
     }
@@ -65,19 +53,27 @@ pub fn rows(config: &[String], features: &Features) -> Result<Vec<&'static dyn R
         };
         let resource = format!("{version}/{}", info.resource);
         let keys = [resource.as_str(), version.as_str(), class, "api/all"];
-        keys.into_iter().find_map(of).unwrap_or(stage == Stage::Stable)
+        let replaces_one = || replaced_by(info, features.release()).iter().any(|old| of(old) == Some(true));
+        keys.into_iter().find_map(of).unwrap_or_else(|| stage == Stage::Stable || replaces_one())
     };
-    let has_feature =
-        |info: &KindInfo| GATES.iter().find(|(resource, _)| *resource == info.resource).is_none_or(|(_, name)| features.has(name));
-    let rows: Vec<_> = kinds::rows().iter().copied().filter(|row| is_on(row.info()) && has_feature(row.info())).collect();
+    let rows: Vec<_> = kinds::releases::rows(features).into_iter().filter(|row| is_on(row.info())).collect();
     if let Some(missing) = NEEDED.iter().find(|needed| !rows.iter().any(|row| row.info().api_version() == **needed)) {
         return Err(format!("{missing} is disabled, but the API server needs it. Add {missing}=true"));
     }
     Ok(rows)
 }
 
+/// If components read the kind in this version: its group versions that the release does not have. Enabling one of those enables
+/// this one, or the scheduler would wait for PodGroups without end once the cluster's version has changed.
+fn replaced_by(info: &KindInfo, release: Release) -> Vec<String> {
+    let version = info.api_version();
+    let is_read = api::versions::VERSIONED.iter().any(|kind| kind.kind == info.kind && kind.api_version(release) == Some(version.as_str()));
+    let others = kinds::rows().iter().map(|row| row.info()).filter(|other| is_read && other.kind == info.kind);
+    others.filter(|other| !kinds::releases::has(release, other)).map(KindInfo::api_version).collect()
+}
+
 /// `apps/v1=false`; without a value it is true. `api/v1` is the core group.
-fn setting(pair: &str) -> Result<(&str, bool), String> {
+fn setting(pair: &str, release: Release) -> Result<(&str, bool), String> {
     let (key, text) = pair.split_once('=').unwrap_or((pair, "true"));
     let value = boolean(if text.is_empty() { "true" } else { text }).ok_or_else(|| format!("invalid value of {key}: {text}"))?;
     if matches!(key, "api/all" | "api/ga" | "api/beta" | "api/alpha" | "api/legacy") {
@@ -96,8 +92,13 @@ fn setting(pair: &str) -> Result<(&str, bool), String> {
         return Err(format!("unknown api groups {group}"));
     }
     // A version that is gone can be switched off, as scripts do for years.
-    if value && !known.any(|info| info.version == version) {
+    let known: Vec<&KindInfo> = known.filter(|info| info.version == version).collect();
+    if value && known.is_empty() {
         return Err(format!("group version {group}/{version} that has not been registered"));
+    }
+    // Not an error: the flag would keep the API server from starting once the cluster's version has changed.
+    if value && !known.iter().any(|info| kinds::releases::has(release, info)) {
+        tracing::warn!("--runtime-config: Kubernetes {release} does not have {key}");
     }
     Ok((key, value))
 }
@@ -107,8 +108,12 @@ mod tests {
     use super::*;
 
     fn served(config: &str, features: &str) -> Result<Vec<String>, String> {
+        served_in(36, config, features)
+    }
+
+    fn served_in(minor: u8, config: &str, features: &str) -> Result<Vec<String>, String> {
         let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-        let rows = rows(&list(config), &Features::parse(&list(features))?)?;
+        let rows = rows(&list(config), &Features::parse(Release::of(minor), &list(features)).unwrap())?;
         Ok(rows.iter().map(|row| format!("{}/{}", row.info().api_version(), row.info().resource)).collect())
     }
 
@@ -116,7 +121,8 @@ mod tests {
     fn alpha_and_beta_are_off_unless_asked_for() {
         let stable = served("", "").unwrap();
         assert!(stable.iter().all(|name| !name.contains("alpha") && !name.contains("beta")), "{stable:?}");
-        assert_eq!(served("api/all=true", "AllAlpha=true,AllBeta=true").unwrap().len(), kinds::rows().len());
+        let all = Release::all().flat_map(|release| served_in(release.minor(), "api/all=true", "AllAlpha=true,AllBeta=true").unwrap());
+        assert_eq!(all.collect::<std::collections::BTreeSet<_>>().len(), kinds::rows().len());
         let more = |config: &str, features: &str| {
             let served = served(config, features).unwrap();
             let mut more: Vec<String> = served.into_iter().filter(|name| !stable.contains(name)).collect();
@@ -133,6 +139,41 @@ mod tests {
             more("api/beta=true,networking.k8s.io/v1beta1=false", "").iter().filter(|name| name.starts_with("networking")).count(),
             0
         );
+    }
+
+    #[test]
+    fn gated_kinds_need_their_gate() {
+        for (minor, resource, gate) in [
+            (34, "v1alpha1/podcertificaterequests", "PodCertificateRequest"),
+            (34, "v1alpha1/storageversionmigrations", "StorageVersionMigrator"),
+            (35, "v1alpha1/workloads", "GenericWorkload"),
+            (36, "v1beta1/clustertrustbundles", "ClusterTrustBundle"),
+            (36, "v1beta2/devicetaintrules", "DRADeviceTaintRules"),
+            (36, "v1beta1/leasecandidates", "CoordinatedLeaderElection"),
+            (36, "v1alpha3/resourcepoolstatusrequests", "DRAResourcePoolStatus"),
+            (36, "v1alpha1/storageversions", "StorageVersionAPI"),
+            (37, "v1beta1/podgroups", "GenericWorkload"),
+            (37, "v1alpha3/compositepodgroups", "CompositePodGroup"),
+            (37, "v1alpha1/evictionrequests", "EvictionRequestAPI"),
+        ] {
+            let is_served =
+                |value| served_in(minor, "api/all=true", &format!("{gate}={value}")).unwrap().iter().any(|name| name.ends_with(resource));
+            assert_eq!([true, false].map(is_served), [true, false], "{resource}");
+        }
+    }
+
+    #[test]
+    fn versions_follow_the_release() {
+        let raised = served_in(37, "scheduling.k8s.io/v1alpha2", "GenericWorkload=true").unwrap();
+        assert!(raised.iter().any(|name| name == "scheduling.k8s.io/v1beta1/podgroups"));
+        for (config, resource, expected) in [
+            ("", "/v1/mutatingadmissionpolicies", [false, false, true, true]),
+            ("", "/v1/clustertrustbundles", [false, false, false, true]),
+            ("networking.k8s.io/v1beta1", "/v1beta1/ipaddresses", [true, true, true, false]),
+        ] {
+            let is_served = |minor| served_in(minor, config, "").unwrap().iter().any(|name| name.ends_with(resource));
+            assert_eq!([34, 35, 36, 37].map(is_served), expected, "{resource}");
+        }
     }
 
     #[test]

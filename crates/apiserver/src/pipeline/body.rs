@@ -110,6 +110,8 @@ pub fn object(call: &mut Call, bytes: &Bytes) -> Result<Box<dyn Object>, StatusE
         Some(object) => object,
         None => {
             check_type(&sent.json, &call.resource.api_version, call.info().kind)?;
+            // Protobuf has no unknown fields to report: a release skips the numbers that it does not know.
+            let validation = if bytes.starts_with(kinds::proto::PREFIX) { Validation::Ignore } else { validation };
             let json = checked(call, sent, validation)?;
             call.resource.row.decode(&json).map_err(|error| unfit(call, &error.to_string()))?
         }
@@ -117,7 +119,7 @@ pub fn object(call: &mut Call, bytes: &Bytes) -> Result<Box<dyn Object>, StatusE
     call.record.sent(Some(object.meta()), || {
         // With defaults, as upstream decodes it.
         let (row, mut object) = (&call.resource.row, object.clone_object());
-        row.default_fields(object.as_mut());
+        row.default_fields(object.as_mut(), &call.core.features);
         let mut value = object.to_value();
         kinds::omit::empties(&mut value, row.schema());
         value

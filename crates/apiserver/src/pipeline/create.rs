@@ -201,7 +201,7 @@ fn init_meta(meta: &mut ObjectMeta, has_generation: bool) {
     wipe_meta(meta);
     meta.uid = Some(uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string());
     meta.creation_timestamp = Some(write::now());
-    meta.generation = has_generation.then_some(1);
+    meta.generation = has_generation.then_some(1).or(meta.generation);
 }
 
 fn is_empty(text: &Option<String>) -> bool {

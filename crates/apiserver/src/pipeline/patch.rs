@@ -92,6 +92,9 @@ impl Patch {
         let (Self::Merge(patch) | Self::Strategic(patch)) = self else { return None };
         let patched =
             kinds::patch::directly(current.object.object(), call.resource.row.schema(), patch, matches!(self, Self::Strategic(_)))?;
+        if call.resource.row.in_release().is_some_and(|row| row.has_unknown(patched.object.as_ref())) {
+            return None;
+        }
         current.is_only_metadata.store(patched.is_only_metadata, Ordering::Relaxed);
         Some(patched.object)
     }

@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use api::apps::v1::{Deployment, ReplicaSet};
+use api::features::Gate;
 use api::meta::v1::{DeleteOptions, ObjectMeta};
 use api::{FieldErrors, StatusError};
 use codec::Codec;
@@ -58,6 +60,7 @@ fn request<'a>(call: &'a Call, step: Step<'a>, object: Option<&'a mut Draft>, ol
         verb: call.verb,
         resource: &call.resource,
         info: call.info(),
+        features: &call.core.features,
         namespace: call.namespace().unwrap_or_default(),
         name: step.name,
         subresource: call.subresource(),
@@ -103,7 +106,7 @@ pub async fn shape(
     ownership: &Ownership,
 ) -> Result<(), StatusError> {
     let row = &*call.resource.row;
-    row.default_fields(wanted.object_mut());
+    row.default_fields(wanted.object_mut(), &call.core.features);
     if call.verb != "patch" {
         drop_repeated_owners(call, wanted, "");
     }
@@ -113,7 +116,7 @@ pub async fn shape(
     if !step.is_admitted {
         call.core.admission.mutate(&mut request(call, step, Some(&mut *wanted), old)).await?;
     }
-    row.default_fields(wanted.object_mut());
+    row.default_fields(wanted.object_mut(), &call.core.features);
     drop_repeated_owners(call, wanted, " after mutating admission happens");
     Ok(())
 }
@@ -135,7 +138,12 @@ fn drop_repeated_owners(call: &Call, wanted: &mut Draft, when: &str) {
 
 /// From what is wanted to what may be stored: the kind's own rules, then those of admission.
 pub async fn check(call: &Call, step: Step<'_>, wanted: &mut Draft, old: Option<&Draft>) -> Result<Passed, StatusError> {
+    drop_disabled(call, wanted.object_mut(), old.map(Draft::object));
     prepare(call, wanted.object_mut(), old.map(Draft::object));
+    if let Some(row) = call.resource.row.in_release() {
+        // Hooks and admission plugins work on the newest types.
+        row.drop_unknown(wanted.object_mut());
+    }
     if call.subresource().is_empty() {
         kinds::stamps::taints(wanted.object_mut(), old.map(Draft::object), &write::now());
     }
@@ -154,9 +162,26 @@ pub async fn check(call: &Call, step: Step<'_>, wanted: &mut Draft, old: Option<
     Ok(Passed { reserved, charges: request.charges })
 }
 
+/// Removes the fields of disabled features, unless the stored object already uses the feature. As upstream, they stay in managedFields.
+fn drop_disabled(call: &Call, wanted: &mut dyn Object, old: Option<&dyn Object>) {
+    let Some(row) = call.resource.row.in_release() else { return };
+    row.drop_disabled_unless(wanted, |new| {
+        old.map(|old| row.disabled_in(old)).or_else(|| disabled_in_deployment(call, new)).unwrap_or_default()
+    });
+}
+
+/// The disabled features that a new ReplicaSet inherits from its Deployment. Without them the templates would never be equal,
+/// and the Deployment controller would create ReplicaSets without end. The pods do not inherit them.
+fn disabled_in_deployment(call: &Call, wanted: &dyn Object) -> Option<Vec<Gate>> {
+    let owner = wanted.get::<ReplicaSet>()?.metadata.owner_references.as_ref()?.iter().find(|owner| owner.controller == Some(true))?;
+    let deployment = call.core.objects.get::<Deployment>(call.namespace(), &owner.name)?;
+    let row = call.core.objects.table.find_stored("apps", "deployments")?.row.in_release()?;
+    (deployment.metadata.uid.as_ref() == Some(&owner.uid)).then(|| row.disabled_in(&*deployment))
+}
+
 /// Takes from the stored object what this write may not change.
 fn prepare(call: &Call, wanted: &mut dyn Object, old: Option<&dyn Object>) {
-    let Some(old) = old else { return call.resource.row.prepare_create(wanted) };
+    let Some(old) = old else { return call.resource.row.prepare_create(wanted, &call.core.features) };
     sub::prepare(call, wanted, old);
     let part = call.subresource();
     kinds::parts::of(call.info(), part).kept.restore(wanted.meta_mut(), old.meta());
@@ -174,22 +199,27 @@ fn count(call: &Call, wanted: &mut dyn Object, old: &dyn Object) {
 }
 
 fn validate(call: &Call, name: &str, wanted: &dyn Object, old: Option<&dyn Object>) -> Result<(), StatusError> {
-    let row = &*call.resource.row;
+    let (row, features) = (&*call.resource.row, &call.core.features);
     let mut errors = FieldErrors::default();
     if !old.is_some_and(|old| kinds::validation::is_meta_as_valid_as(wanted.meta(), old.meta())) {
         kinds::validation::object_meta(call.info(), wanted.meta(), &mut errors);
     }
     match old {
-        None => kinds::validation::created(row, wanted, &mut errors),
+        None => kinds::validation::created(row, wanted, &mut errors, features),
         Some(old) => {
             kinds::validation::object_meta_update(wanted.meta(), old.meta(), &mut errors);
-            kinds::validation::changed(row, call.subresource(), wanted, old, &mut errors);
+            kinds::validation::changed(row, call.subresource(), wanted, old, &mut errors, features);
         }
+    }
+    if errors.is_empty() {
+        super::certificates::validate(wanted, old, &mut errors);
     }
     write::invalid(call, name, &errors)?;
     if call.subresource().is_empty() {
-        call.record.warn(kinds::warnings::of(row, wanted, old));
+        call.record.warn(kinds::warnings::of(row, wanted, old, features));
         call.record.warn(key_pairs::fault(wanted));
+    } else if call.subresource() == "status" {
+        call.record.warn(kinds::warnings::of_status(wanted, features));
     }
     Ok(())
 }

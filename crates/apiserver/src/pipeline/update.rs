@@ -198,6 +198,9 @@ async fn swap(call: &Call, current: Current, mut wanted: Box<dyn Object>, owners
     write::keep_owned(wanted.meta_mut(), old.meta());
     let is_admitted = matches!(ownership, Ownership::Keep);
     let step = Step { is_admitted, ..Step::new(Operation::Update, &name, call.is_dry_run()?) };
+    if let Some(row) = call.resource.row.in_release() {
+        wanted = row.adopt(wanted);
+    }
     let mut wanted = Draft::new(call.resource.row.clone(), call.subresource(), wanted);
     stages::shape(call, step, &mut wanted, Some(&current), ownership).await?;
     let passed = stages::check(call, step, &mut wanted, Some(old)).await?;

@@ -65,6 +65,7 @@ impl Form {
 
     /// The bytes that are written for JSON.
     pub fn pack(&self, key: &[u8], value: Bytes) -> Bytes {
+        let value = self.in_storage_version(key, &value).unwrap_or(value);
         if self.media_type == MediaType::Json || self.row(key).is_none() {
             return escape_revision(key, &value).unwrap_or(value);
         }
@@ -75,6 +76,14 @@ impl Form {
                 value
             }
         }
+    }
+
+    /// `None`: the release stores the kind in the version that the value has.
+    fn in_storage_version(&self, key: &[u8], value: &[u8]) -> Option<Bytes> {
+        let info = self.row(key)?.info();
+        let storage = self.table.find_stored(info.group, info.resource)?.storage_row()?;
+        let object = serde_json::from_slice::<Value>(value).ok().filter(|object| object["apiVersion"] == info.api_version())?;
+        Some(storage.from_stored(object).to_string().into())
     }
 
     /// Group and resource of the objects below a key: custom ones are at `GROUP/RESOURCE/`. `None`: it holds no object.

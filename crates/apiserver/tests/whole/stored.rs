@@ -150,19 +150,25 @@ async fn spec_objects_of_every_kind_are_served() {
     let folder = if folder.join("v1.36").is_dir() { folder.join("v1.36") } else { folder };
     let tasks = base::Tasks::new();
     let (mut objects, mut expected, mut paths) = (Vec::new(), Vec::new(), Vec::new());
-    for row in kinds::rows() {
+    let features = api::features::Features::parse(Default::default(), &["AllAlpha=true".into(), "AllBeta=true".into()]).unwrap();
+    for row in kinds::releases::rows(&features) {
         let info = row.info();
         // The other versions of what is stored are converted: not what upstream stores.
         if info.storage_prefix.is_empty()
-            || info.stored_as.is_some()
+            || row.in_release().unwrap().storage().map_or(info.stored_as.is_some(), |storage| storage.info().version != info.version)
             || ["apiregistration.k8s.io", "apiextensions.k8s.io"].contains(&info.group)
         {
             continue;
         }
         let group = if info.group.is_empty() { "core" } else { info.group };
         let sample = folder.join(format!("objects/{group}.{}.{}.pb", info.version, info.kind));
-        let value = std::fs::read(&sample).unwrap_or_else(|error| panic!("{}: {error}", sample.display()));
-        let object: Value = serde_json::from_slice(&std::fs::read(sample.with_extension("json")).unwrap()).unwrap();
+        let mut value = std::fs::read(&sample).unwrap_or_else(|error| panic!("{}: {error}", sample.display()));
+        let mut object: Value = serde_json::from_slice(&std::fs::read(sample.with_extension("json")).unwrap()).unwrap();
+        if info.group == "scheduling.k8s.io" && info.version == "v1alpha2" {
+            // The sample's made-up mode has no equivalent in the Rust type's version.
+            object = serde_json::from_str(&object.to_string().replace("disruptionModeValue", "Pod")).unwrap();
+            value = kinds::proto::from_value(&object).unwrap();
+        }
         let name = format!("{}-{}", info.group, info.version);
         let place = if info.is_namespaced() { "namespaceValue/" } else { "" };
         objects.push((format!("/registry/{}/{place}{name}", info.storage_prefix), value));

@@ -41,7 +41,7 @@ fn values(
     below: [Option<Struct<'_>>; 2],
     found: &mut Comparison,
 ) -> Change {
-    let (schema, [old, new]) = (Schema::Built { shape, field }, seen);
+    let (schema, [old, new]) = (Schema::built(shape, field), seen);
     let presence = match seen {
         [Seen::Absent, Seen::Absent] | [Seen::Zero, Seen::Zero] => return Change::None,
         [Seen::Absent, _] => Change::Added,

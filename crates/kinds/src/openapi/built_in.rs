@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io::Read;
 
+use api::release::Release;
 use serde_json::{Map, Value};
 
 static PACKED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/schemas.gz"));
@@ -20,8 +21,12 @@ impl BuiltIn {
     }
 
     /// These schemas and all that they refer to. Names that are not built in are passed over.
-    pub fn reachable(&self, names: impl IntoIterator<Item = String>) -> Map<String, Value> {
-        let lines: HashMap<&str, &str> = self.text.lines().filter_map(|line| line.split_once('\t')).collect();
+    pub fn reachable(&self, release: Release, names: impl IntoIterator<Item = String>) -> Map<String, Value> {
+        let release = release.to_string();
+        let variants =
+            self.text.lines().filter_map(|line| line.split_once('\t').and_then(|(name, rest)| Some((name, rest.split_once('\t')?))));
+        let lines: HashMap<&str, &str> =
+            variants.filter(|(_, (releases, _))| releases.contains(&release)).map(|(name, (_, json))| (name, json)).collect();
         let (mut found, mut pending) = (Map::new(), names.into_iter().collect::<Vec<String>>());
         while let Some(name) = pending.pop() {
             let Some(json) = lines.get(name.as_str()).filter(|_| !found.contains_key(&name)) else { continue };

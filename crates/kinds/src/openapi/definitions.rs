@@ -1,10 +1,12 @@
 //! The schemas of rows, with upstream's extensions. Must not know paths.
 
+use api::features::{Features, Gate};
 use serde_json::{Map, Value, json};
 
 use super::built_in::BuiltIn;
 use super::custom;
 use super::document::Dialect;
+use crate::changes::STORAGE_VERSION_REQUIRES_METADATA;
 use crate::facts::{self, Field, ListType, Shape, TypeFacts};
 use crate::row::Row;
 
@@ -23,13 +25,13 @@ pub(super) struct Definitions {
 
 impl Definitions {
     /// The schemas of rows, their lists and subresources, and all that these refer to.
-    pub fn of(rows: &[&dyn Row], dialect: Dialect) -> Self {
+    pub fn of(rows: &[&dyn Row], dialect: Dialect, features: &Features) -> Self {
         let mut wanted: Vec<String> = ALWAYS.iter().map(|name| format!("{META}.{name}")).collect();
         for row in rows {
             wanted.push(row.info().schema.to_owned());
             wanted.extend(row.info().subresources.iter().filter_map(|subresource| schema_of(subresource.kind?)));
         }
-        let mut schemas = BuiltIn::unpack().reachable(wanted);
+        let mut schemas = BuiltIn::unpack().reachable(features.release(), wanted);
         schemas.values_mut().for_each(|schema| place_references(schema, dialect));
         let common = object_properties(&schemas, dialect);
         for (row, mut schema) in rows.iter().filter_map(|row| Some((row, row.openapi()?))) {
@@ -41,7 +43,7 @@ impl Definitions {
         }
         for (name, schema) in &mut schemas {
             if let Value::Object(schema) = schema {
-                extend(name, schema, dialect);
+                extend(name, schema, dialect, features);
             }
         }
         let mut definitions = Self { schemas };
@@ -141,7 +143,7 @@ fn list_schema(row: &dyn Row, dialect: Dialect) -> Value {
 }
 
 /// Adds what upstream's documents say beyond the shape.
-fn extend(name: &str, schema: &mut Map<String, Value>, dialect: Dialect) {
+fn extend(name: &str, schema: &mut Map<String, Value>, dialect: Dialect, features: &Features) {
     let scalar = match name {
         "io.k8s.apimachinery.pkg.util.intstr.IntOrString" => match dialect {
             Dialect::V2 => json!({"type": "string", "format": "int-or-string"}),
@@ -167,17 +169,16 @@ fn extend(name: &str, schema: &mut Map<String, Value>, dialect: Dialect) {
         schema.insert("x-kubernetes-map-type".into(), "atomic".into());
     }
     if facts.field("kind").is_some() && facts.field("apiVersion").is_some() {
-        correct_required(name, schema);
+        correct_required(name, schema, features);
     }
-    extend_properties(facts, schema, dialect);
+    extend_properties(facts, schema, dialect, features);
 }
 
 /// k8s-openapi demands metadata of every kind; upstream only of the old Event and two more, and of the new Event its time.
-fn correct_required(name: &str, schema: &mut Map<String, Value>) {
+fn correct_required(name: &str, schema: &mut Map<String, Value>, features: &Features) {
     match name {
-        "io.k8s.api.core.v1.Event"
-        | "io.k8s.api.apiserverinternal.v1alpha1.StorageVersion"
-        | "io.k8s.api.resource.v1alpha3.ResourcePoolStatusRequest" => {}
+        "io.k8s.api.core.v1.Event" | "io.k8s.api.resource.v1alpha3.ResourcePoolStatusRequest" => {}
+        "io.k8s.api.apiserverinternal.v1alpha1.StorageVersion" if features.includes(STORAGE_VERSION_REQUIRES_METADATA) => {}
         "io.k8s.api.events.v1.Event" => _ = schema.insert("required".into(), json!(["eventTime"])),
         _ => drop_required(schema, "metadata"),
     }
@@ -192,7 +193,7 @@ fn drop_required(schema: &mut Map<String, Value>, dropped: &str) {
     }
 }
 
-fn extend_properties(facts: &TypeFacts, schema: &mut Map<String, Value>, dialect: Dialect) {
+fn extend_properties(facts: &TypeFacts, schema: &mut Map<String, Value>, dialect: Dialect, features: &Features) {
     // A field with a default is not required, whatever its Rust type says.
     for field in facts.fields.iter().filter(|field| field.default.is_some()) {
         drop_required(schema, field.name);
@@ -200,12 +201,12 @@ fn extend_properties(facts: &TypeFacts, schema: &mut Map<String, Value>, dialect
     let Some(Value::Object(properties)) = schema.get_mut("properties") else { return };
     for (name, property) in properties {
         if let (Some(field), Value::Object(property)) = (facts.field(name), property) {
-            extend_property(field, property, dialect);
+            extend_property(field, property, dialect, features);
         }
     }
 }
 
-fn extend_property(field: &Field, property: &mut Map<String, Value>, dialect: Dialect) {
+fn extend_property(field: &Field, property: &mut Map<String, Value>, dialect: Dialect, features: &Features) {
     let mut put = |name: &str, value: Value| _ = property.insert(name.to_owned(), value);
     match (&field.list, field.shape) {
         (ListType::Set, _) => put("x-kubernetes-list-type", "set".into()),
@@ -227,27 +228,27 @@ fn extend_property(field: &Field, property: &mut Map<String, Value>, dialect: Di
     if !words.is_empty() {
         put("x-kubernetes-patch-strategy", words.join(",").into());
     }
-    if dialect == Dialect::V2 {
-        return;
-    }
-    if let Some(default) = &field.default {
+    if let Some(default) = field.default.as_ref().filter(|_| dialect == Dialect::V3) {
         put("default", default.clone());
     }
-    if !field.values.is_empty() {
-        name_values(field, property);
+    let is_newer = |value: &str| field.newer_values.iter().any(|(newer, first)| *newer == value && *first > features.release());
+    let values: Vec<&str> = field.values.iter().copied().filter(|value| !is_newer(value)).collect();
+    if !values.is_empty() && features.has(Gate::OpenAPIEnums) {
+        name_values(&values, property);
     }
 }
 
 /// The values go beside the type and, as upstream has it, below the description.
-fn name_values(field: &Field, property: &mut Map<String, Value>) {
+fn name_values(values: &[&str], property: &mut Map<String, Value>) {
     if let Some(Value::String(description)) = property.get_mut("description") {
         description.push_str("\n\nPossible enum values:");
-        for value in &field.values {
+        for value in values {
             description.push_str(&format!("\n - `{value:?}`"));
         }
     }
-    let values: Value = field.values.iter().copied().collect();
-    match property.get_mut("items") {
+    let values: Value = values.iter().copied().collect();
+    let elements = if property.contains_key("items") { "items" } else { "additionalProperties" };
+    match property.get_mut(elements) {
         Some(Value::Object(items)) => _ = items.insert("enum".into(), values),
         _ => _ = property.insert("enum".into(), values),
     }

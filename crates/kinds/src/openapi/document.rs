@@ -1,5 +1,6 @@
 //! Endpoints and definitions as an OpenAPI v2 (Swagger) or v3 document.
 
+use api::release::Release;
 use serde_json::{Map, Value, json};
 
 use super::definitions::{Definitions, META};
@@ -50,10 +51,10 @@ fn body_types(operation: &Operation) -> &'static [&'static str] {
     }
 }
 
-pub(super) fn v2(rows: &[&dyn Row], definitions: Definitions) -> Value {
+pub(super) fn v2(rows: &[&dyn Row], definitions: Definitions, release: Release) -> Value {
     json!({
         "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": "v1.36.0"},
+        "info": {"title": "Kubernetes", "version": release.git_version()},
         "paths": paths_of(rows, Dialect::V2),
         "definitions": definitions.schemas,
         "securityDefinitions": {"BearerToken": {
@@ -63,10 +64,10 @@ pub(super) fn v2(rows: &[&dyn Row], definitions: Definitions) -> Value {
     })
 }
 
-pub(super) fn v3(rows: &[&dyn Row], definitions: Definitions) -> Value {
+pub(super) fn v3(rows: &[&dyn Row], definitions: Definitions, release: Release) -> Value {
     json!({
         "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": "v1.36.0"},
+        "info": {"title": "Kubernetes", "version": release.git_version()},
         "paths": paths_of(rows, Dialect::V3),
         "components": {
             "schemas": definitions.schemas,

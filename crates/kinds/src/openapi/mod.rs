@@ -8,6 +8,7 @@ mod document;
 mod gnostic;
 mod paths;
 
+use api::features::Features;
 use bytes::Bytes;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -18,9 +19,9 @@ pub(crate) use definitions::schema_of as schema_name;
 use document::Dialect;
 
 /// `/openapi/v2` as JSON.
-pub fn v2(rows: &[&dyn Row]) -> Value {
-    let definitions = Definitions::of(rows, Dialect::V2);
-    document::v2(rows, definitions)
+pub fn v2(rows: &[&dyn Row], features: &Features) -> Value {
+    let definitions = Definitions::of(rows, Dialect::V2, features);
+    document::v2(rows, definitions, features.release())
 }
 
 /// The same as `application/com.github.proto-openapi.spec.v2.v1.0+protobuf`, which kubectl before 1.27 asks for.
@@ -41,13 +42,13 @@ pub fn api_path(group: &str, version: &str) -> String {
 }
 
 /// `/openapi/v3/apis/GROUP/VERSION` (or `/openapi/v3/api/v1`) as JSON. None: no row is of that version.
-pub fn v3(rows: &[&dyn Row], group: &str, version: &str) -> Option<Bytes> {
+pub fn v3(rows: &[&dyn Row], group: &str, version: &str, features: &Features) -> Option<Bytes> {
     let rows: Vec<&dyn Row> = of_version(rows, group, version).collect();
     if rows.is_empty() {
         return None;
     }
-    let definitions = Definitions::of(&rows, Dialect::V3);
-    Some(serde_json::to_vec(&document::v3(&rows, definitions)).expect("a JSON value serializes").into())
+    let definitions = Definitions::of(&rows, Dialect::V3, features);
+    Some(serde_json::to_vec(&document::v3(&rows, definitions, features.release())).expect("a JSON value serializes").into())
 }
 
 fn of_version<'r>(rows: &'r [&'r dyn Row], group: &str, version: &str) -> impl Iterator<Item = &'r dyn Row> {

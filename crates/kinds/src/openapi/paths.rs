@@ -54,6 +54,40 @@ const DELETE: &[Parameter] = &[
     query("propagationPolicy", "string", "What becomes of dependents: Orphan, Background or Foreground."),
 ];
 
+const CONTAINER: Parameter = query("container", "string", "The container; optional if the pod has only one.");
+const EXEC: &[Parameter] = &[
+    query("command", "string", "The command and its arguments, one per parameter."),
+    CONTAINER,
+    query("stderr", "boolean", "Whether to stream standard error."),
+    query("stdin", "boolean", "Whether to stream standard input."),
+    query("stdout", "boolean", "Whether to stream standard output."),
+    query("tty", "boolean", "Whether to use a terminal."),
+];
+const LOG: &[Parameter] = &[
+    CONTAINER,
+    query("follow", "boolean", "Whether to keep streaming new lines."),
+    query("insecureSkipTLSVerifyBackend", "boolean", "Whether to skip verifying the kubelet's certificate."),
+    query("limitBytes", "integer", "The maximum size of the response."),
+    PRETTY,
+    query("previous", "boolean", "Whether to read the log of the previous container instance."),
+    query("sinceSeconds", "integer", "Only lines that are at most this old."),
+    query("stream", "string", "All, Stdout or Stderr."),
+    query("tailLines", "integer", "Only this many of the last lines."),
+    query("timestamps", "boolean", "Whether each line starts with its time."),
+];
+
+/// The query parameters that all methods of a subresource share.
+fn options(subresource: &str) -> &'static [Parameter] {
+    match subresource {
+        "exec" => EXEC,
+        "attach" => &EXEC[1..],
+        "log" => LOG,
+        "portforward" => const { &[query("ports", "integer", "The ports to forward over WebSocket.")] },
+        "proxy" => const { &[query("path", "string", "The path to pass on.")] },
+        _ => &[PRETTY],
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Body {
     None,
@@ -129,7 +163,8 @@ pub(super) fn endpoints(row: &dyn Row) -> Vec<Endpoint> {
     add(item.clone(), with(&[NAME, PRETTY]), names.item_operations());
     for subresource in names.info.subresources {
         let path = format!("{item}/{}", subresource.name);
-        add(path.clone(), with(&[NAME, PRETTY]), names.subresource_operations(subresource, ""));
+        let with = |more: &[Parameter]| with(&[more, options(subresource.name)].concat());
+        add(path.clone(), with(&[NAME]), names.subresource_operations(subresource, ""));
         if subresource.name == "proxy" {
             add(format!("{path}/{{path}}"), with(&[NAME, SUBPATH]), names.subresource_operations(subresource, "WithPath"));
         }
@@ -216,8 +251,7 @@ impl<'a> Names<'a> {
         let mut found = self.object_operations(self.info.verbs, self.info.kind, "", schema, self.gvk());
         if self.has("delete") {
             let kind = self.info.kind;
-            // Kinds with a graceful end answer with the object; upstream has a few more that do.
-            let answer = if self.info.graceful_delete { schema.to_owned() } else { format!("{META}.Status") };
+            let answer = if self.info.returns_deleted_object() { schema.to_owned() } else { format!("{META}.Status") };
             found.push(Operation {
                 query: DELETE.to_vec(),
                 body: Body::DeleteOptions,

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::rows::rows;
+use crate::releases::rows;
 
 fn document(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap()
@@ -25,14 +25,15 @@ fn check_references(value: &Value, root: &Value) {
 
 #[test]
 fn v2_is_whole() {
-    let doc = v2(rows());
+    let features = Features::default();
+    let doc = v2(&rows(&features), &features);
     check_references(&doc["paths"], &doc);
     check_references(&doc["definitions"], &doc);
     let ports = &doc["definitions"]["io.k8s.api.core.v1.ServiceSpec"]["properties"]["ports"];
     assert_eq!(ports["x-kubernetes-list-map-keys"], json!(["port", "protocol"]));
     assert_eq!(ports["x-kubernetes-patch-merge-key"], "port");
     assert_eq!(ports["x-kubernetes-patch-strategy"], "merge");
-    for row in rows() {
+    for row in rows(&features) {
         assert!(doc["definitions"].get(row.info().schema).is_some(), "{} has no definition", row.info().schema);
     }
     let ids: Vec<&str> = doc["paths"]
@@ -49,12 +50,13 @@ fn v2_is_whole() {
 
 #[test]
 fn v3_has_what_kubectl_looks_for() {
-    let versions: std::collections::BTreeSet<_> = rows().iter().map(|row| (row.info().group, row.info().version)).collect();
+    let features = Features::default();
+    let versions: std::collections::BTreeSet<_> = rows(&features).iter().map(|row| (row.info().group, row.info().version)).collect();
     for (group, version) in versions {
-        let doc = document(&v3(rows(), group, version).unwrap());
+        let doc = document(&v3(&rows(&features), group, version, &features).unwrap());
         check_references(&doc, &doc);
     }
-    let doc = document(&v3(rows(), "apps", "v1").unwrap());
+    let doc = document(&v3(&rows(&features), "apps", "v1", &features).unwrap());
     let patch = &doc["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     assert_eq!(patch["x-kubernetes-group-version-kind"], json!({"group": "apps", "version": "v1", "kind": "Deployment"}));
     let names: Vec<&str> = patch["parameters"].as_array().unwrap().iter().filter_map(|p| p["name"].as_str()).collect();
@@ -69,13 +71,14 @@ fn v3_has_what_kubectl_looks_for() {
     assert!(
         policy["description"].as_str().unwrap().ends_with("Possible enum values:\n - `\"Always\"`\n - `\"Never\"`\n - `\"OnFailure\"`")
     );
-    assert!(v3(rows(), "apps", "v9").is_none());
+    assert!(v3(&rows(&features), "apps", "v9", &features).is_none());
 }
 
 #[test]
 fn protobuf_has_every_definition_and_path() {
+    let features = Features::default();
     use crate::proto::wire::Fields;
-    let doc = v2(rows());
+    let doc = v2(&rows(&features), &features);
     let bytes = v2_protobuf(&doc);
     let count = |number: u32| -> usize {
         let part = Fields(&bytes).map(Result::unwrap).find(|(found, _)| *found == number).unwrap().1;
@@ -92,6 +95,8 @@ fn essence(schema: &Value) -> Value {
         match name.as_str() {
             // Prose; unions, which nothing reads; who has DeleteOptions depends on which groups are served.
             "description" | "x-kubernetes-unions" | "x-kubernetes-group-version-kind" => {}
+            // 1.34 has it on some fields that are not lists.
+            "x-kubernetes-list-type" if schema["type"] != "array" => {}
             "required" => {
                 let mut required: Vec<&str> = value.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
                 required.sort_unstable();
@@ -114,14 +119,15 @@ fn essence_of(value: &Value) -> Value {
 #[test]
 #[ignore = "needs OXIKUBE_SPEC"]
 fn spec_openapi_agrees() {
-    let folder = std::path::PathBuf::from(std::env::var_os("OXIKUBE_SPEC").expect("OXIKUBE_SPEC names the folder with upstream's data"));
-    let path = [folder.join("v1.36/openapi-v2.json"), folder.join("openapi-v2.json")];
-    let path = path.iter().find(|path| path.is_file()).expect("OXIKUBE_SPEC has openapi-v2.json");
-    let (theirs, ours) = (document(&std::fs::read(path).unwrap()), v2(rows()));
+    // Upstream generates its file without enums.
+    let features = crate::spec::features().with(api::features::Gate::OpenAPIEnums, false);
+    let (theirs, ours) =
+        (document(&std::fs::read(crate::spec::directory().join("openapi-v2.json")).unwrap()), v2(&rows(&features), &features));
     let mut differences = Vec::new();
     for (name, schema) in ours["definitions"].as_object().unwrap() {
         let (theirs, ours) = (essence(&theirs["definitions"][name]), essence(schema));
-        if theirs != ours {
+        // In 1.34 this list is keyed by a field that its items do not have.
+        if theirs != ours && !name.ends_with("v1alpha1.StorageVersionMigrationList") {
             differences.push(format!("{name}:\n  upstream {theirs}\n  ours     {ours}"));
         }
     }

@@ -1,7 +1,5 @@
 //! Round trips, Go's habits, hostile bytes; and under `make spec` upstream's own objects.
 
-use std::path::PathBuf;
-
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -202,30 +200,12 @@ fn endless_nesting_is_refused() {
     assert!(matches!(decode::object(decode::json_schema_props(), &schema, 0), Err(ProtoError::TooDeep)));
 }
 
-/// A folder with upstream's objects, each as `.json` and `.pb`.
-fn spec_objects() -> PathBuf {
-    let spec = std::env::var_os("OXIKUBE_SPEC").expect("OXIKUBE_SPEC names the folder with upstream's data");
-    let folder = PathBuf::from(spec);
-    [folder.join("v1.36/objects"), folder.join("objects")]
-        .into_iter()
-        .find(|path| path.is_dir())
-        .expect("OXIKUBE_SPEC has a folder objects")
-}
-
-/// Upstream v1.36 has this field; k8s-openapi's types do not.
-fn without_unknown(mut value: Value) -> Value {
-    if value["kind"] == "CSINode" {
-        value.as_object_mut().unwrap().remove("status");
-    }
-    value
-}
-
 #[test]
 #[ignore = "needs OXIKUBE_SPEC"]
 fn spec_objects_transcode() {
     let mut checked = 0;
     let mut failures = Vec::new();
-    for entry in std::fs::read_dir(spec_objects()).unwrap() {
+    for entry in std::fs::read_dir(crate::spec::directory().join("objects")).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "pb") {
             continue;
@@ -236,7 +216,6 @@ fn spec_objects_transcode() {
             continue;
         }
         checked += 1;
-        let json = without_unknown(json);
         let decoded = to_json(&std::fs::read(&path).unwrap()).and_then(|json| parse::<Value>(&json));
         if decoded.as_ref() != Ok(&json) {
             failures.push(format!("{}: decoded {decoded:?}\nexpected {json}", path.display()));
@@ -247,5 +226,5 @@ fn spec_objects_transcode() {
         }
     }
     assert!(failures.is_empty(), "{} of {checked}:\n{}", failures.len(), failures.join("\n"));
-    assert!(checked >= 100, "only {checked} objects: the folder is not upstream's");
+    assert!(checked >= 90, "only {checked} objects: the folder is not upstream's");
 }

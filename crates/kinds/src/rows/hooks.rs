@@ -3,18 +3,18 @@
 /// Hooks of a kind with `spec` and an optional `status` that clients write through the status subresource alone.
 macro_rules! spec_and_status {
     () => {
-        fn prepare_create(&mut self) {
+        fn prepare_create(&mut self, _: &api::features::Features) {
             self.status = Some(Default::default());
         }
 
         spec_and_status!(updates);
     };
     (updates) => {
-        fn prepare_update(&mut self, old: &Self) {
+        fn prepare_update(&mut self, old: &Self, _: &api::features::Features) {
             self.status = old.status.clone();
         }
 
-        fn prepare_status_update(&mut self, old: &Self) {
+        fn prepare_status_update(&mut self, old: &Self, _: &api::features::Features) {
             self.spec = old.spec.clone();
         }
 

@@ -16,6 +16,7 @@ mod events;
 pub mod flowcontrol;
 mod hooks;
 mod internal;
+mod lifecycle;
 mod networking;
 mod node;
 mod policy;
@@ -54,6 +55,7 @@ static GROUPS: &[&[&dyn Row]] = &[
     flowcontrol::ROWS,
     internal::ROWS,
     storagemigration::ROWS,
+    lifecycle::ROWS,
 ];
 
 static ROWS: LazyLock<Vec<&'static dyn Row>> = LazyLock::new(|| GROUPS.concat());

@@ -8,6 +8,7 @@ mod upstream;
 use std::collections::BTreeSet;
 
 use api::FieldErrors;
+use api::features::Features;
 use serde_json::{Value, json};
 
 use super::*;
@@ -45,10 +46,17 @@ fn decode(row: &dyn Row, value: &Value) -> Box<dyn Object> {
 
 /// As it stands in the store after a create.
 fn created(row: &dyn Row, value: &Value) -> Box<dyn Object> {
+    created_with(row, value, &Features::default())
+}
+
+fn created_with(row: &dyn Row, value: &Value, features: &Features) -> Box<dyn Object> {
     let mut object = decode(row, value);
-    row.default_fields(object.as_mut());
-    row.prepare_create(object.as_mut());
-    row.default_fields(object.as_mut());
+    row.default_fields(object.as_mut(), features);
+    if let Some(row) = row.in_release() {
+        row.drop_disabled_unless(object.as_mut(), |_| Vec::new());
+    }
+    row.prepare_create(object.as_mut(), features);
+    row.default_fields(object.as_mut(), features);
     object
 }
 
@@ -87,9 +95,9 @@ fn short_names_are_unique() {
 fn defaults_are_idempotent_and_objects_round_trip() {
     walk(|label, row, value| {
         let mut object = decode(row, value);
-        row.default_fields(object.as_mut());
+        row.default_fields(object.as_mut(), &Features::default());
         let once = object.to_value();
-        row.default_fields(object.as_mut());
+        row.default_fields(object.as_mut(), &Features::default());
         assert_eq!(object.to_value(), once, "{label}: defaults are not idempotent");
         let again = row.decode(&object.to_json()).expect("our own bytes decode");
         assert_eq!(again.to_value(), once, "{label}: does not round-trip");
@@ -106,7 +114,7 @@ fn fixtures_can_be_created() {
         if row.info().verbs.contains(&"get") {
             crate::validation::object_meta(row.info(), object.meta(), &mut errors);
         }
-        row.validate(object.as_ref(), &mut errors);
+        row.validate(object.as_ref(), &mut errors, &Features::default());
         assert_eq!(texts(&errors), Vec::<String>::new(), "{label}");
     });
 }
@@ -116,15 +124,15 @@ fn an_update_to_the_same_changes_nothing() {
     walk(|label, row, value| {
         let old = created(row, value);
         let mut new = old.clone_object();
-        row.default_fields(new.as_mut());
-        row.prepare_update(new.as_mut(), old.as_ref());
+        row.default_fields(new.as_mut(), &Features::default());
+        row.prepare_update(new.as_mut(), old.as_ref(), &Features::default());
         let mut errors = FieldErrors::default();
-        row.validate_update(new.as_ref(), old.as_ref(), &mut errors);
+        row.validate_update(new.as_ref(), old.as_ref(), &mut errors, &Features::default());
         crate::validation::object_meta_update(new.meta(), old.meta(), &mut errors);
         assert_eq!(texts(&errors), Vec::<String>::new(), "{label}");
         assert_eq!(new.to_value(), old.to_value(), "{label}");
         assert!(!row.spec_changed(new.as_ref(), old.as_ref()), "{label}");
-        row.prepare_status_update(new.as_mut(), old.as_ref());
+        row.prepare_status_update(new.as_mut(), old.as_ref(), &Features::default());
         assert_eq!(new.to_value(), old.to_value(), "{label}: status");
     });
 }
@@ -134,12 +142,12 @@ fn empty_objects_are_refused_unless_the_kind_requires_only_a_name() {
     let accepted = std::cell::RefCell::new(BTreeSet::new());
     walk(|_, row, _| {
         let mut object = decode(row, &json!({"metadata": {}}));
-        row.default_fields(object.as_mut());
-        row.prepare_create(object.as_mut());
+        row.default_fields(object.as_mut(), &Features::default());
+        row.prepare_create(object.as_mut(), &Features::default());
         let mut errors = FieldErrors::default();
-        row.validate(object.as_ref(), &mut errors);
+        row.validate(object.as_ref(), &mut errors, &Features::default());
         row.cells(object.as_ref(), jiff::Timestamp::UNIX_EPOCH);
-        crate::warnings::of(row, object.as_ref(), None);
+        crate::warnings::of(row, object.as_ref(), None, &Features::default());
         if errors.is_empty() {
             accepted.borrow_mut().insert(row.info().kind);
         }

@@ -78,7 +78,7 @@ impl Seen<'_> {
             Self::Zero => shape.zero().clone(),
             Self::Is(view) => view.to_value(),
         };
-        omit::as_go(&mut value, Schema::Built { shape, field: None });
+        omit::as_go(&mut value, Schema::built(shape, None));
         Some(value)
     }
 }

@@ -50,4 +50,5 @@ pub(super) static ROWS: &[&dyn Row] = &[
     ),
     version_row!(api::resource::v1beta2::DeviceTaintRule, "v1alpha3", "io.k8s.api.resource.v1alpha3.DeviceTaintRule"),
     &TypedRow::<api::resource::v1alpha3::ResourcePoolStatusRequest>::new(),
+    version_row!(api::resource::v1beta2::DeviceTaintRule, "v1", "io.k8s.api.resource.v1.DeviceTaintRule"),
 ];

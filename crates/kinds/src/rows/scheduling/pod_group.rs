@@ -1,60 +1,133 @@
-//! PodGroup, and what a Workload says of one.
+//! PodGroup and CompositePodGroup.
 
-use api::scheduling::v1alpha2::{PodGroup, PodGroupSchedulingConstraints, PodGroupSchedulingPolicy};
+use api::features::{Features, Gate};
+use api::scheduling::v1alpha3::{CompositeDisruptionMode, CompositePodGroup};
+use api::scheduling::v1beta1::{DisruptionMode, PodGroup};
 use api::{FieldErrors, Path, names};
+use codec::Codec;
+use serde_json::{Value, json};
 
-use crate::kind::{Kind, KindInfo, Subresource};
+use super::group_rules;
+use crate::changes::WORKLOAD_V1BETA1;
+use crate::kind::{Column, Kind, KindInfo, Subresource};
+use crate::printing::{AGE, NAME, NONE, age, column, name};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::{immutable, required_text, shown};
+use crate::validation::conditions::conditions;
+use crate::validation::optional_text;
 
 impl Kind for PodGroup {
     const INFO: KindInfo = KindInfo {
         singular: "podgroup",
         subresources: &[Subresource::STATUS],
-        schema: "io.k8s.api.scheduling.v1alpha2.PodGroup",
+        schema: "io.k8s.api.scheduling.v1beta1.PodGroup",
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, features: &Features) {
         self.status.get_or_insert_default();
+        if features.has(Gate::WorkloadAwarePreemption) {
+            self.spec.disruption_mode.get_or_insert_with(|| DisruptionMode { single: Some(json!({}).into()), all: None });
+        }
     }
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        let path = Path::new("spec");
-        policy(errors, &path.child("schedulingPolicy"), &self.spec.scheduling_policy);
-        constraints(errors, &path.child("schedulingConstraints"), self.spec.scheduling_constraints.as_ref());
-        if let Some(of) = self.spec.pod_group_template_ref.as_ref().and_then(|template| template.workload.as_ref()) {
-            let path = path.child("podGroupTemplateRef").child("workload");
-            required_text(errors, &path.child("workloadName"), &of.workload_name, names::dns_subdomain);
-            required_text(errors, &path.child("podGroupTemplateName"), &of.pod_group_template_name, names::dns_label);
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        group_rules::group(errors, &Path::new("spec"), &self.spec.encode_value(), features);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        // It may have been stored without the default.
+        let mut old = old.clone();
+        old.default_fields(features);
+        group_rules::update(
+            errors,
+            &Path::new("spec"),
+            &self.spec.encode_value(),
+            &old.spec.encode_value(),
+            features.includes(WORKLOAD_V1BETA1),
+        );
+    }
+
+    fn validate_status_update(&self, _: &Self, errors: &mut FieldErrors, _: &Features) {
+        let (Some(status), path) = (&self.status, Path::new("status")) else { return };
+        conditions(errors, &path.child("conditions"), status.conditions.as_deref().unwrap_or_default());
+        for (index, claim) in status.resource_claim_statuses.iter().flatten().enumerate() {
+            let path = path.child("resourceClaimStatuses").index(index);
+            if !self.spec.resource_claims.iter().flatten().any(|declared| declared.name == claim.name) {
+                errors.invalid(&path.child("name"), &claim.name, "must match the name of an entry in `spec.resourceClaims`");
+            }
+            optional_text(errors, &path.child("resourceClaimName"), claim.resource_claim_name.as_deref(), names::dns_subdomain);
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        immutable(errors, &Path::new("spec"), &self.spec, &old.spec);
+    fn columns() -> &'static [Column] {
+        const { &[NAME, column("Policy", "string"), column("Workload", "string"), column("Status", "string"), AGE] }
+    }
+
+    fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
+        let find = |name: &str| self.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == name);
+        let status = match (find("DisruptionTarget"), find("PodGroupInitiallyScheduled").or_else(|| find("PodGroupScheduled"))) {
+            (Some(disruption), _) => &disruption.reason,
+            (_, Some(scheduled)) if scheduled.status == "True" => "Scheduled",
+            (_, Some(_)) => "Unschedulable",
+            _ => "Pending",
+        };
+        let workload = self.spec.workload_ref.as_ref().map_or(NONE, |workload| &workload.workload_name);
+        vec![
+            name(&self.metadata),
+            policy(self.spec.scheduling_policy.gang.is_some()),
+            json!(workload),
+            json!(status),
+            age(&self.metadata, now),
+        ]
     }
 }
 
-/// One of the two ways.
-pub fn policy(errors: &mut FieldErrors, path: &Path, policy: &PodGroupSchedulingPolicy) {
-    if policy.basic.is_some() == policy.gang.is_some() {
-        errors.invalid(path, &shown(policy), "must specify exactly one of: `basic`, `gang`");
+impl Kind for CompositePodGroup {
+    const INFO: KindInfo = KindInfo {
+        singular: "compositepodgroup",
+        subresources: &[Subresource::STATUS],
+        schema: "io.k8s.api.scheduling.v1alpha3.CompositePodGroup",
+        unconditional_update: false,
+        ..KindInfo::of::<Self>()
+    };
+
+    fn default_fields(&mut self, _: &Features) {
+        self.status.get_or_insert_default();
+        self.spec.disruption_mode.get_or_insert_with(|| CompositeDisruptionMode { single: Some(json!({}).into()), all: None });
     }
-    if let Some(gang) = policy.gang.as_ref().filter(|gang| gang.min_count < 1) {
-        errors.invalid(&path.child("gang").child("minCount"), gang.min_count, "must be greater than or equal to 1");
+
+    spec_and_status!();
+
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        group_rules::group(errors, &Path::new("spec"), &self.spec.encode_value(), features);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
+        group_rules::update(errors, &Path::new("spec"), &self.spec.encode_value(), &old.spec.encode_value(), false);
+    }
+
+    fn validate_status_update(&self, _: &Self, errors: &mut FieldErrors, _: &Features) {
+        let all = self.status.as_ref().and_then(|status| status.conditions.as_deref());
+        conditions(errors, &Path::new("status").child("conditions"), all.unwrap_or_default());
+    }
+
+    fn columns() -> &'static [Column] {
+        const { &[NAME, column("Policy", "string"), column("Workload", "string"), AGE] }
+    }
+
+    fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
+        let spec = &self.spec;
+        vec![
+            name(&self.metadata),
+            policy(spec.scheduling_policy.gang.is_some()),
+            json!(spec.workload_ref.workload_name),
+            age(&self.metadata, now),
+        ]
     }
 }
 
-/// Nodes with the same value of the label are together.
-pub fn constraints(errors: &mut FieldErrors, path: &Path, constraints: Option<&PodGroupSchedulingConstraints>) {
-    let topology = constraints.and_then(|constraints| constraints.topology.as_deref()).unwrap_or_default();
-    let path = path.child("topology");
-    if topology.len() > 1 {
-        errors.too_many(&path, topology.len(), 1);
-    }
-    for (index, one) in topology.iter().enumerate() {
-        required_text(errors, &path.index(index).child("key"), &one.key, names::qualified_name);
-    }
+fn policy(is_gang: bool) -> Value {
+    json!(if is_gang { "Gang" } else { "Basic" })
 }

@@ -1,5 +1,6 @@
 //! PriorityClass.
 
+use api::features::Features;
 use api::scheduling::v1::PriorityClass;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -19,12 +20,12 @@ impl Kind for PriorityClass {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         set_text(&mut self.preemption_policy, "PreemptLowerPriority");
         set(&mut self.value, 0);
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         let value = self.value.unwrap_or(0);
         let known = SYSTEM.iter().any(|(known, level)| *known == name && *level == value && self.global_default != Some(true));
@@ -39,7 +40,7 @@ impl Kind for PriorityClass {
         one_of(errors, &Path::new("preemptionPolicy"), self.preemption_policy.as_deref(), &["Never", "PreemptLowerPriority"]);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if self.value != old.value {
             errors.forbidden(&Path::new("value"), "may not be changed in an update.");
         }

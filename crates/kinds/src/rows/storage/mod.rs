@@ -23,6 +23,7 @@ pub(super) static ROWS: &[&dyn Row] = &[
     &TypedRow::<api::storage::v1::VolumeAttachment>::new(),
     &TypedRow::<api::storage::v1::VolumeAttributesClass>::new(),
     version_row!(api::storage::v1::VolumeAttributesClass, "v1beta1", "io.k8s.api.storage.v1beta1.VolumeAttributesClass"),
+    version_row!(api::storage::v1::VolumeAttributesClass, "v1alpha1", "io.k8s.api.storage.v1alpha1.VolumeAttributesClass"),
 ];
 
 const MAX_PARAMETERS: usize = 512;

@@ -9,9 +9,10 @@ pub fn fixture(group: &str, version: &str, kind: &str) -> Option<Value> {
         "apps" | "batch" | "autoscaling" | "policy" => workloads(version, kind)?,
         "networking.k8s.io" | "discovery.k8s.io" | "events.k8s.io" | "coordination.k8s.io" => network(kind)?,
         "authentication.k8s.io" | "authorization.k8s.io" | "rbac.authorization.k8s.io" | "certificates.k8s.io" => access(kind)?,
-        "storage.k8s.io" | "node.k8s.io" | "scheduling.k8s.io" | "resource.k8s.io" if version == "v1beta1" => older(kind)?,
+        "scheduling.k8s.io" if version == "v1alpha1" => json!({"spec": {"podGroups": [{"name": "a", "policy": {"basic": {}}}]}}),
+        "resource.k8s.io" if version == "v1beta1" => older(kind)?,
         "storage.k8s.io" | "node.k8s.io" | "scheduling.k8s.io" | "resource.k8s.io" => node(kind)?,
-        "internal.apiserver.k8s.io" | "storagemigration.k8s.io" => node(kind)?,
+        "internal.apiserver.k8s.io" | "storagemigration.k8s.io" | "lifecycle.k8s.io" => node(kind)?,
         _ => server(kind)?,
     };
     Some(named(value))
@@ -47,6 +48,10 @@ fn named(mut value: Value) -> Value {
         value["metadata"] = json!({"name": "web"});
     }
     value
+}
+
+fn eviction_target() -> Value {
+    json!({"pod": {"name": "a", "uid": "6b1c8a52-0000-4000-8000-000000000002"}})
 }
 
 fn pod_spec() -> Value {
@@ -200,6 +205,11 @@ fn node(kind: &str) -> Option<Value> {
         "DeviceTaintRule" => json!({"spec": {"taint": {"key": "example.com/broken", "effect": "NoSchedule"}}}),
         "ResourcePoolStatusRequest" => json!({"spec": {"driver": "gpu.example.com"}}),
         "PodGroup" => json!({"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}}),
+        "CompositePodGroup" => {
+            json!({"spec": {"schedulingPolicy": {"basic": {}}, "workloadRef": {"workloadName": "a", "templateName": "a"}}})
+        }
+        "Eviction" => json!({"spec": {"target": eviction_target()}}),
+        "EvictionRequest" => json!({"spec": {"target": eviction_target(), "requester": "example.com/drain", "intent": "Eviction"}}),
         "Workload" => json!({"spec": {"podGroupTemplates": [{"name": "a", "schedulingPolicy": {"basic": {}}}]}}),
         "StorageVersion" => json!({"metadata": {"name": "apps.deployments"}, "spec": {}}),
         "StorageVersionMigration" => json!({"spec": {"resource": {"resource": "secrets"}}}),

@@ -4,12 +4,15 @@
 //!   what to put there (`null` takes it away). `ok` instead of errors: upstream takes it. ` + ` stands between errors, `…` for any text.
 //! - `Pod update | BEFORE | CHANGE | ERRORS`: an update of an object that already has the changes BEFORE (`-`: none). `Pod status`: of that part.
 //! - `Pod warns | CHANGE | WARNINGS` and `Pod update warns | BEFORE | CHANGE | WARNINGS`: what the writer is told.
+//! - `[1.35 Gate=false] Pod | ...`: in another release, with other gates, or both.
 //! - A line that starts with `!` is a rule that is known and not covered; with an example, it must really not be covered. They are reported as skipped.
 
 use super::*;
+use api::features::Features;
 
 struct Rule<'a> {
     line: &'a str,
+    features: Features,
     row: &'static dyn Row,
     /// `create`, `update`, or a subresource.
     write: &'a str,
@@ -22,6 +25,9 @@ struct Rule<'a> {
 
 fn parse(line: &str) -> Option<Rule<'_>> {
     let (is_missing, text) = line.strip_prefix('!').map_or((false, line), |text| (true, text.trim()));
+    let (settings, text) = text.strip_prefix('[').and_then(|text| text.split_once("] ")).unwrap_or(("", text));
+    let (gates, release): (Vec<_>, Vec<_>) = settings.split_terminator([' ', ',']).map(str::to_owned).partition(|word| word.contains('='));
+    let features = Features::parse(release.first().map(|release| release.parse().expect(line)).unwrap_or_default(), &gates).expect(line);
     let columns: Vec<&str> = text.split(" | ").map(str::trim).collect();
     let mut words: Vec<&str> = columns[0].split(' ').collect();
     let warns = words.last() == Some(&"warns") && words.pop().is_some();
@@ -35,7 +41,9 @@ fn parse(line: &str) -> Option<Rule<'_>> {
     let (version, kind) = kind.rsplit_once('/').unwrap_or(("", kind));
     let has_name = |row: &&&dyn Row| row.info().kind == kind && (version.is_empty() || row.info().api_version() == version);
     let row = rows().iter().find(has_name).unwrap_or_else(|| panic!("{line}: there is no such kind"));
-    Some(Rule { line, row: *row, write, warns, before, change, expected, is_missing })
+    // A kind whose gate is off is tested with all of its fields.
+    let served = crate::releases::rows(&features).into_iter().find(|served| served.info().schema == row.info().schema);
+    Some(Rule { line, features, row: served.unwrap_or(*row), write, warns, before, change, expected, is_missing })
 }
 
 fn changed(mut value: Value, changes: &str, line: &str) -> Value {
@@ -49,39 +57,42 @@ fn changed(mut value: Value, changes: &str, line: &str) -> Value {
 
 /// What the API server says to it, in the order in which the pipeline asks.
 fn answer(rule: &Rule<'_>, fixture: &Value) -> Vec<String> {
-    let row = rule.row;
+    let (row, features) = (rule.row, &rule.features);
     let mut errors = FieldErrors::default();
     if rule.write == "create" {
-        let object = created(row, &changed(fixture.clone(), rule.change, rule.line));
+        let object = created_with(row, &changed(fixture.clone(), rule.change, rule.line), features);
         if rule.warns {
-            return crate::warnings::of(row, object.as_ref(), None);
+            return crate::warnings::of(row, object.as_ref(), None, features);
         }
         if row.info().verbs.contains(&"get") {
             crate::validation::object_meta(row.info(), object.meta(), &mut errors);
         }
-        crate::validation::created(row, object.as_ref(), &mut errors);
+        crate::validation::created(row, object.as_ref(), &mut errors, features);
         return texts(&errors);
     }
     let stored = |value: Value| {
         let mut object = decode(row, &value);
-        row.default_fields(object.as_mut());
+        row.default_fields(object.as_mut(), features);
         object
     };
-    let old = stored(changed(created(row, fixture).to_value(), rule.before, rule.line));
+    let old = stored(changed(created_with(row, fixture, features).to_value(), rule.before, rule.line));
     let mut new = stored(changed(old.to_value(), rule.change, rule.line));
     let part = if rule.write == "update" { "" } else { rule.write };
+    if let Some(row) = row.in_release() {
+        row.drop_disabled_unless(new.as_mut(), |_| row.disabled_in(old.as_ref()));
+    }
     match part {
-        "" => row.prepare_update(new.as_mut(), old.as_ref()),
-        "status" => row.prepare_status_update(new.as_mut(), old.as_ref()),
-        part => row.prepare_part(new.as_mut(), part, old.as_ref()),
+        "" => row.prepare_update(new.as_mut(), old.as_ref(), features),
+        "status" => row.prepare_status_update(new.as_mut(), old.as_ref(), features),
+        part => row.prepare_part(new.as_mut(), part, old.as_ref(), features),
     }
     let (new, old) = (new.as_ref(), old.as_ref());
     if rule.warns {
-        return crate::warnings::of(row, new, Some(old));
+        return crate::warnings::of(row, new, Some(old), features);
     }
     crate::validation::object_meta(row.info(), new.meta(), &mut errors);
     crate::validation::object_meta_update(new.meta(), old.meta(), &mut errors);
-    crate::validation::changed(row, part, new, old, &mut errors);
+    crate::validation::changed(row, part, new, old, &mut errors, features);
     texts(&errors)
 }
 

@@ -1,6 +1,7 @@
 //! What is stored and printed of objects, as upstream's API server answered to the same.
 
 use super::*;
+use api::features::Features;
 
 /// The kind's fixture with a merge patch, after a create.
 fn made(kind: &str, patch: Value) -> (&'static dyn Row, Box<dyn Object>) {
@@ -51,7 +52,7 @@ fn a_daemon_set_counts_its_templates() {
         let mut value = old.to_value();
         json_patch::merge(&mut value, &json!({"metadata": {"annotations": null}, "spec": spec}));
         let mut new = decode(row, &value);
-        row.prepare_update(new.as_mut(), old);
+        row.prepare_update(new.as_mut(), old, &Features::default());
         count(new.as_ref())
     };
     assert_eq!(count(first.as_ref()), "1");
@@ -71,7 +72,7 @@ fn a_service_that_is_no_balancer_any_more_loses_its_addresses() {
     for (type_, expected) in [("LoadBalancer", given), ("NodePort", json!({}))] {
         value["spec"]["type"] = json!(type_);
         let mut new = decode(row, &value);
-        row.prepare_update(new.as_mut(), old.as_ref());
+        row.prepare_update(new.as_mut(), old.as_ref(), &Features::default());
         assert_eq!(new.to_value()["status"]["loadBalancer"], expected);
     }
 }
