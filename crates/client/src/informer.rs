@@ -336,6 +336,24 @@ impl<K: Object> Informer<K> {
     }
 }
 
+/// Drops the handlers when the informer's task ends. They hold informers, often in a cycle, which would leak the caches each time
+/// a component restarts.
+struct Running(Weak<Shared>);
+
+impl Running {
+    fn informer(&self) -> Weak<Shared> {
+        self.0.clone()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let Some(shared) = self.0.upgrade() else { return };
+        let handlers = std::mem::take(&mut *shared.handlers.lock());
+        drop(handlers);
+    }
+}
+
 impl Shared {
     fn start(collection: Collection, decoder: Decoder, selection: Selection, trim: Option<Trim>, tasks: &Tasks) -> Arc<Self> {
         let tasks = tasks.child();
@@ -346,9 +364,9 @@ impl Shared {
             revision: channel::Sender::new(0),
             tasks: tasks.clone(),
         });
-        let weak = Arc::downgrade(&shared);
+        let running = Running(Arc::downgrade(&shared));
         tasks.spawn_restarting("informer", move || {
-            let (weak, trim) = (weak.clone(), trim.clone());
+            let (weak, trim) = (running.informer(), trim.clone());
             let sink = move |step| {
                 if let Some(shared) = weak.upgrade() {
                     shared.step(step, trim.as_ref());

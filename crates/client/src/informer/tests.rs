@@ -138,3 +138,15 @@ async fn a_selection_is_shared_and_ends_with_its_last_handle() {
     drop((first, second));
     assert!(weak.upgrade().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_informer_is_freed_although_its_handler_holds_it() {
+    let tasks = Tasks::new();
+    let informer = Informers::new(Script::new([]).client(), tasks.clone()).of::<Node>();
+    let (held, weak) = (informer.clone(), Arc::downgrade(&informer.shared));
+    informer.on_change(move |_| assert!(!held.is_empty()));
+    drop(informer);
+    tasks.stop();
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert_eq!(weak.strong_count(), 0);
+}
