@@ -52,7 +52,6 @@ fn by_scheduler(profile: &Profile, cluster: &mut Cache, pod: &Arc<PodInfo>) -> V
 
 fn load(world: &World) -> Cache {
     let mut cluster = Cache::default();
-    cluster.features = cluster.features.with(api::features::Gate::VolumeLimitScaling, true);
     // Some pods are known before their nodes.
     let (early, late) = world.pods.split_at(world.pods.len() / 3);
     early.iter().for_each(|pod| cluster.set_pod(&Arc::new(pod.into())));

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::features::Gate;
 use api::volumes::{class_of, volume_name, volume_spec};
 
 use crate::framework::{ClusterEvent, Events, Filter, Plugin, Points, PreFilter, Refusal};
@@ -45,7 +44,7 @@ impl Filter for Wanted {
             let Some(here) = installed.iter().find(|here| here.name == *driver) else {
                 let must_be_there = |driver: &api::storage::v1::CSIDriver| driver.spec.prevent_pod_scheduling_if_missing == Some(true);
                 match known.drivers.get("", driver) {
-                    Some(driver) if must_be_there(driver) && cluster.features.has(Gate::VolumeLimitScaling) => {
+                    Some(driver) if must_be_there(driver) => {
                         return Err(Refusal::last(missing));
                     }
                     _ => continue,
@@ -159,8 +158,6 @@ mod tests {
         check(&mut cluster, "unknown", &["1", "2"], &["3"], None);
         let driver = json!({"metadata": {"name": "d"}, "spec": {"preventPodSchedulingIfMissing": true}});
         cluster.volumes.drivers.changed(&added(driver));
-        check(&mut cluster, "bare", &[], &["1"], None);
-        cluster.features = cluster.features.with(Gate::VolumeLimitScaling, true);
         check(&mut cluster, "bare", &[], &["1"], Some(MISSING));
         check(&mut cluster, "unknown", &[], &["1"], Some(MISSING));
         let wanted = Wanted(["c", "d"].map(|driver| (driver.to_owned(), BTreeSet::new())).into());

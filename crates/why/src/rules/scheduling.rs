@@ -108,8 +108,6 @@ fn build_cache(cx: &Context) -> Option<Cache> {
     let kinds = ["Node", "Namespace", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "Pod"];
     let [nodes, namespaces, claims, volumes, classes, pods] = kinds.map(|kind| cx.list(kind, ""));
     let mut cache = Cache::default();
-    // The cluster's gates are unknown, but a CSIDriver has the field only if this one is on.
-    cache.features = cache.features.with(api::features::Gate::VolumeLimitScaling, true);
     typed(classes?).for_each(|class| cache.volumes.classes.changed(&Delta::Added(class)));
     typed(claims?).for_each(|claim| cache.volumes.claims.changed(&Delta::Added(claim)));
     typed(volumes?).for_each(|volume| cache.volumes.volumes.changed(&Delta::Added(volume)));
