@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::features::Features;
 use base::Tasks;
 use client::{Client, Informer, Informers, Object, Recorder};
 
@@ -23,6 +24,11 @@ impl Clients {
         Self { root, of: Arc::new(move |_| client.clone()) }
     }
 
+    /// Makes all clients use the API versions that the release serves.
+    pub(crate) fn for_release(self, features: Features) -> Self {
+        Self::per_controller(client::for_release(self.root, &features), move |account| client::for_release((self.of)(account), &features))
+    }
+
     /// `of` makes the client of `system:serviceaccount:kube-system:NAME`.
     pub fn per_controller(root: Client, of: impl Fn(&str) -> Client + Send + Sync + 'static) -> Self {
         Self { root, of: Arc::new(of) }
@@ -35,6 +41,7 @@ pub struct Context {
     pub informers: Informers,
     pub tasks: Tasks,
     pub metrics: Metrics,
+    pub features: Features,
     clients: Clients,
 }
 
@@ -45,6 +52,7 @@ impl Context {
             tasks,
             clients,
             metrics: Metrics::new(&mut Default::default()),
+            features: Features::default(),
         }
     }
 

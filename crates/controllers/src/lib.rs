@@ -6,6 +6,7 @@
 mod attachdetach;
 mod bootstrap;
 mod certificates;
+mod changes;
 mod clusterroleaggregation;
 mod common;
 mod connect;
@@ -47,6 +48,8 @@ mod servicelb;
 mod statefulset;
 mod storageversions;
 mod tainteviction;
+#[cfg(test)]
+mod tests;
 mod ttl;
 mod ttlafterfinished;
 

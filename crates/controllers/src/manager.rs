@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::apps::v1::ReplicaSet;
 use api::core::v1::{Node, ReplicationController};
+use api::features::{Features, Gate};
+use api::scheduling::v1beta1::PodGroup;
 use base::Tasks;
 use client::leader::Ended;
 use client::{Common, LeaderElector, LeaderOptions};
@@ -16,6 +18,7 @@ use prometheus_client::registry::Registry;
 use crate::attachdetach::AttachDetach;
 use crate::bootstrap::{BootstrapSigner, TokenCleaner};
 use crate::certificates::{ApprovingController, CleanerController, PodRequestCleaner, SIGNERS, ServingApprover, Signer, SigningController};
+use crate::changes;
 use crate::clusterroleaggregation::ClusterRoleAggregation;
 use crate::connect::connect;
 use crate::context::{Clients, Context};
@@ -108,7 +111,12 @@ async fn start_process(options: Options, host: &str, tasks: &Tasks) -> Result<()
     let manager = ControllerManager::new(options.clone(), clients.clone(), host, &mut registry)?;
     if options.secure_port != 0 {
         let metrics = serve::secure::metrics_of(registry);
-        let server = serve::Secure { metrics, client: clients.root.clone(), certificate: options.certificate.clone() };
+        let server = serve::Secure {
+            metrics,
+            diagnostics: options.diagnostics(),
+            client: clients.root.clone(),
+            certificate: options.certificate.clone(),
+        };
         server.start(SocketAddr::new(options.bind_address, options.secure_port), host, tasks).await?;
     }
     let group = tasks.clone();
@@ -121,6 +129,7 @@ async fn start_process(options: Options, host: &str, tasks: &Tasks) -> Result<()
 
 pub struct ControllerManager {
     options: Options,
+    features: Features,
     clients: Clients,
     metrics: Metrics,
     root_ca: Option<String>,
@@ -147,6 +156,8 @@ impl ControllerManager {
             return Err(StartError::UnknownController(unknown.to_owned()));
         }
         options.check().map_err(StartError::Flags)?;
+        let features = options.features().map_err(StartError::Flags)?;
+        features.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         if options.allocate_node_cidrs && options.cluster_cidr.is_empty() {
             return Err(StartError::NoClusterCidr);
         }
@@ -162,7 +173,8 @@ impl ControllerManager {
         let identity = format!("{host}_{:032x}", rand::random::<u128>());
         Ok(Self {
             options,
-            clients,
+            clients: clients.for_release(features.clone()),
+            features,
             metrics: Metrics::new(registry),
             root_ca,
             common: None,
@@ -225,6 +237,7 @@ impl ControllerManager {
     fn start(self, tasks: &Tasks) {
         let mut context = Context::new(self.clients, tasks.clone());
         context.metrics = self.metrics.clone();
+        context.features = self.features.clone();
         match &self.common {
             Some(common) => common.lend(&context.informers),
             None => _ = context.informers.condensed::<Node>(without_lists),
@@ -254,17 +267,18 @@ impl ControllerManager {
         });
         starter.start("deployment-controller", options.concurrent_deployment_syncs, || DeploymentController::new(&context));
         starter.start("daemonset-controller", options.concurrent_daemonset_syncs, || DaemonSetController::new(&context));
-        let has = |feature: &str| options.features().is_ok_and(|features| features.has(feature));
+        let has = |gate| self.features.has(gate);
+        let has_groups = has(Gate::GenericWorkload) && api::versions::api_version::<PodGroup>(self.features.release()).is_some();
         starter.start("job-controller", options.concurrent_job_syncs, || {
-            JobController::new(&context, has("WorkloadWithJob") && has("GenericWorkload"))
+            JobController::new(&context, has(Gate::WorkloadWithJob) && has_groups)
         });
         starter.start("cronjob-controller", options.concurrent_cron_job_syncs, || CronJobController::new(&context));
         starter.start("ttl-after-finished-controller", options.concurrent_ttl_after_finished_syncs, || TtlAfterFinished::new(&context));
         starter.start("statefulset-controller", options.concurrent_statefulset_syncs, || StatefulSetController::new(&context));
         starter.start("service-cidr-controller", 1, || ServiceCidrs::new(&context));
-        starter.start("disruption-controller", 1, || DisruptionController::new(&context));
+        starter.start("disruption-controller", options.concurrent_disruption_syncs, || DisruptionController::new(&context));
         starter.start("horizontal-pod-autoscaler-controller", options.concurrent_horizontal_pod_autoscaler_syncs, || {
-            HorizontalPodAutoscaling::new(&context, autoscaling_settings(options))
+            HorizontalPodAutoscaling::new(&context, autoscaling_settings(options, &self.features))
         });
         starter.start("endpoints-controller", options.concurrent_endpoint_syncs, || EndpointsController::new(&context));
         starter.start("endpointslice-controller", options.concurrent_service_endpoint_syncs, || {
@@ -293,13 +307,15 @@ impl ControllerManager {
         }
         starter.start("pod-garbage-collector-controller", 1, || PodGc::new(&context, options.terminated_pod_gc_threshold));
         starter.start("persistentvolume-binder-controller", 1, || PersistentVolumeBinder::new(&context));
-        starter.start("persistentvolume-attach-detach-controller", 10, || AttachDetach::new(&context));
+        starter.start("persistentvolume-attach-detach-controller", 10, || {
+            AttachDetach::new(&context, options.disable_force_detach_on_timeout)
+        });
         starter.start("persistentvolume-expander-controller", 1, || Expander::new(&context));
         starter.start("resourceclaim-controller", options.concurrent_resource_claim_syncs, || {
-            ResourceClaims::new(&context, has("DRAWorkloadResourceClaims") && has("GenericWorkload"))
+            ResourceClaims::new(&context, has(Gate::DRAWorkloadResourceClaims) && has_groups)
         });
         starter.start("device-taint-eviction-controller", options.concurrent_device_taint_eviction_syncs, || {
-            DeviceTaintEviction::new(&context, has("DRADeviceTaintRules"))
+            DeviceTaintEviction::new(&context, has(Gate::DRADeviceTaintRules))
         });
         starter.start("resourcepoolstatusrequest-controller", 1, || DevicePools::new(&context));
         starter.start("leader-election-controller", 2, || LeaderElection::new(&context));
@@ -307,7 +323,9 @@ impl ControllerManager {
         starter.start("persistentvolumeclaim-protection-controller", 1, || ClaimProtection::new(&context));
         starter.start("persistentvolume-protection-controller", 1, || VolumeProtection::new(&context));
         starter.start("volumeattributesclass-protection-controller", 1, || ClassProtection::new(&context));
-        starter.start("podgroup-protection-controller", 1, || GroupProtection::new(&context));
+        if has_groups {
+            starter.start("podgroup-protection-controller", 1, || GroupProtection::new(&context));
+        }
         starter.start("storage-version-migrator-controller", 5, || Migrator::new(&context));
         starter.start("storageversion-garbage-collector-controller", 1, || StorageVersionCollector::new(&context));
         starter.start_named("selinux-warning-controller", || SeLinuxWarnings::new(&context));
@@ -315,11 +333,11 @@ impl ControllerManager {
         starter.start("node-lifecycle-controller", 8, || NodeLifecycle::new(&context, lifecycle_settings(options)));
         starter.start("taint-eviction-controller", 8, || TaintEviction::new(&context));
         if !self.ranges.is_empty() {
-            starter.start("node-ipam-controller", 1, || NodeIpam::new(&context, self.ranges));
+            starter.start("node-ipam-controller", 8, || NodeIpam::new(&context, self.ranges));
         }
         // Clouds and others give these addresses where they are; only who asks for it by name gets those of nodes.
         if options.runs("service-lb-controller", false) {
-            starter.start("service-lb-controller", 1, || ServiceLb::new(&context));
+            starter.start("service-lb-controller", 1, || ServiceLb::new(&context, &options.load_balancer_pool));
         }
         self.leading.store(true, Ordering::Relaxed);
         tracing::info!("controllers started");
@@ -368,13 +386,16 @@ fn token_key(path: &Path) -> Result<SigningKey, StartError> {
     SigningKey::from_pem(&pem).map_err(|error| StartError::TokenKey(error.in_file(path)))
 }
 
-fn autoscaling_settings(options: &Options) -> horizontalpodautoscaling::Settings {
+fn autoscaling_settings(options: &Options, features: &Features) -> horizontalpodautoscaling::Settings {
     horizontalpodautoscaling::Settings {
         sync_period: options.horizontal_pod_autoscaler_sync_period,
         downscale_stabilization: options.horizontal_pod_autoscaler_downscale_stabilization,
         tolerance: options.horizontal_pod_autoscaler_tolerance,
         cpu_initialization: options.horizontal_pod_autoscaler_cpu_initialization_period,
         readiness_delay: options.horizontal_pod_autoscaler_initial_readiness_delay,
+        has_own_tolerances: features.has(Gate::HPAConfigurableTolerance),
+        reports_generation: features.has(Gate::HPAGeneration),
+        reports_nonzero_scale: features.has(Gate::HPAScaleToZero) && features.includes(changes::SCALED_TO_ZERO_CONDITION),
     }
 }
 
@@ -413,7 +434,7 @@ impl Starter<'_> {
     /// Those that are off unless `--controllers` names them.
     fn start_named<C: Controller>(&self, name: &'static str, make: impl FnOnce() -> C) {
         if self.options.runs(name, false) {
-            run(make(), 1, self.tasks, self.metrics);
+            self.start(name, 1, make);
         }
     }
 }

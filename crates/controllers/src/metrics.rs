@@ -41,9 +41,9 @@ fn add<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metri
 
 impl Metrics {
     pub fn new(registry: &mut Registry) -> Self {
-        let times = || Histograms::<Name>::new_with_constructor(|| Histogram::new(exponential_buckets(1e-6, 10.0, 8)));
-        let syncs = Histograms::<Labels<3>>::new_with_constructor(|| Histogram::new(exponential_buckets(0.004, 2.0, 15)));
-        let skew = Histogram::new(exponential_buckets(1.0, 2.0, 10));
+        let times = || Histograms::<Name>::new_with_constructor(|| serve::histogram(exponential_buckets(1e-6, 10.0, 8)));
+        let syncs = Histograms::<Labels<3>>::new_with_constructor(|| serve::histogram(exponential_buckets(0.004, 2.0, 15)));
+        let skew = serve::histogram(exponential_buckets(1.0, 2.0, 10));
         Self {
             depth: add(registry, "workqueue_depth", "Current depth of the work queue", Family::default()),
             adds: add(registry, "workqueue_adds", "Items added to the work queue", Family::default()),

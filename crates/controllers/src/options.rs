@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::features::Features;
+use api::release::Release;
 use base::flags::{Flags, Further, Table};
 use clap::{ArgAction, Args};
 use ipnet::IpNet;
@@ -58,24 +59,13 @@ const IGNORED: Flags = &[
 
 const REFUSED: Flags = &[
     ("cidr-allocator-type", &["RangeAllocator"], "cloud CIDR allocation is not supported"),
-    ("disable-force-detach-on-timeout", &["false"], "volumes are force-detached from a node that is lost for six minutes"),
     ("enable-hostpath-provisioner", &["false"], "the local-path StorageClass provisions directories for claims"),
-];
-
-/// Features that no controller stands for alone, or that only others need: all components are told of the same ones.
-const SHARED: &[&str] = &[
-    "DRADeviceTaintRules",
-    "DRAExtendedResource",
-    "DRAWorkloadResourceClaims",
-    "GangScheduling",
-    "HPAScaleToZero",
-    "TopologyAwareWorkloadScheduling",
-    "WorkloadAwarePreemption",
-    "WorkloadWithJob",
 ];
 
 #[derive(Args, Clone, Debug)]
 pub struct Options {
+    #[command(flatten)]
+    pub command_line: serve::CommandLine<Options>,
     /// Path to the kubeconfig file with authorization and API server location information.
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
@@ -150,6 +140,9 @@ pub struct Options {
     /// Pod CIDRs, one per IP family.
     #[arg(long, value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
+    /// Virtual IPs for LoadBalancer Services, instead of the addresses of nodes.
+    #[arg(skip)]
+    pub load_balancer_pool: Vec<api::virtual_ip::IpRange>,
     /// Service CIDRs.
     #[arg(long, value_delimiter = ',')]
     pub service_cluster_ip_range: Vec<IpNet>,
@@ -197,6 +190,8 @@ pub struct Options {
     pub concurrent_rc_syncs: usize,
     #[arg(long, default_value_t = 2)]
     pub concurrent_daemonset_syncs: usize,
+    #[arg(long, default_value_t = 1)]
+    pub concurrent_disruption_syncs: usize,
     #[arg(long, default_value_t = 5)]
     pub concurrent_job_syncs: usize,
     #[arg(long, default_value_t = 5)]
@@ -248,12 +243,18 @@ pub struct Options {
     /// How many addresses a mirrored slice has at most.
     #[arg(long, default_value_t = 1000)]
     pub mirroring_max_endpoints_per_subset: usize,
+    /// Do not detach volumes from a node that has been unhealthy for six minutes, unless it has the out-of-service taint.
+    #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = ArgAction::Set)]
+    pub disable_force_detach_on_timeout: bool,
     /// Enable the garbage collector. Must match the API server's flag.
     #[arg(long, default_value_t = true, num_args = 0..=1, default_missing_value = "true", action = ArgAction::Set)]
     pub enable_garbage_collector: bool,
     /// How long the token of a Secret may be unused before it is marked, and then before it is deleted.
     #[arg(long, default_value = "8760h", value_parser = base::duration::parse)]
     pub legacy_service_account_token_clean_up_period: Duration,
+    /// Kubernetes release whose behaviour and feature gates to use.
+    #[arg(long, value_parser = Release::emulated, default_value_t)]
+    pub emulated_version: Release,
     /// Feature gates: NAME=true,...
     #[arg(long, value_delimiter = ',')]
     pub feature_gates: Vec<String>,
@@ -292,11 +293,16 @@ impl Options {
     pub fn lacks(&self, name: &str) -> Vec<&'static str> {
         let features = self.features().unwrap_or_default();
         let needed = GATED.iter().find(|(controller, _)| *controller == name).map_or(&[][..], |(_, needed)| needed);
-        needed.iter().copied().filter(|feature| !features.has(feature)).collect()
+        needed.iter().copied().filter(|gate| !features.has(*gate)).map(|gate| gate.name()).collect()
     }
 
     pub fn features(&self) -> Result<Features, String> {
-        Features::parse(&self.feature_gates).map_err(|error| format!("--feature-gates: {error}"))
+        Features::parse(self.emulated_version, &self.feature_gates).map_err(|error| format!("--feature-gates: {error}"))
+    }
+
+    /// For `/flagz`, `/statusz` and the feature metrics. Invalid gates are reported at startup, not here.
+    pub fn diagnostics(&self) -> serve::Diagnostics {
+        serve::Diagnostics::new("kube-controller-manager", self.features().unwrap_or_default(), self.command_line.flags())
     }
 
     /// Refuses what asks for something that is not there.
@@ -305,13 +311,12 @@ impl Options {
         self.further.check()
     }
 
-    /// The names of the flags and features that were given and do nothing.
+    /// The names of the flags that were given and do nothing.
     pub fn idle(&self) -> Vec<&'static str> {
         let set = [("master", !self.master.is_empty()), ("cluster-name", self.cluster_name != "kubernetes")];
-        let acting: Vec<&str> = GATED.iter().flat_map(|(_, needed)| *needed).copied().chain(SHARED.iter().copied()).collect();
         let own = set.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
         let of_clouds = FOR_CLOUDS.iter().copied().filter(|cloud| self.controllers.iter().any(|name| full_name(name) == *cloud));
-        own.chain(of_clouds).chain(self.further.ignored()).chain(self.features().unwrap_or_default().idle(&acting)).collect()
+        own.chain(of_clouds).chain(self.further.ignored()).collect()
     }
 
     /// Refuses ranges that are not one per family, and masks that the ranges have no use for (cmd/kube-controller-manager/app/core.go: setNodeCIDRMaskSizes).
@@ -406,7 +411,6 @@ mod tests {
     fn flags_that_do_nothing_are_named() {
         assert!(parse("--cluster-name=kubernetes").idle().is_empty());
         assert_eq!(parse("--master=https://a --cert-dir=/pki").idle(), ["master", "cert-dir"]);
-        assert_eq!(parse("--feature-gates=GenericWorkload=true,PodsAPI=true --profiling=false").idle(), ["PodsAPI"]);
         assert!(parse("--cidr-allocator-type=CloudAllocator").check().is_err());
         assert!(parse("--feature-gates=Nope=true").check().is_err_and(|error| error.contains("unrecognized feature gate: Nope")));
     }

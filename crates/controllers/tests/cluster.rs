@@ -15,6 +15,7 @@ use api::core::v1::{
 };
 use api::discovery::v1::EndpointSlice;
 use api::policy::v1::PodDisruptionBudget;
+use api::release::Release;
 use api::storage::v1::StorageClass;
 use base::Tasks;
 use base64::Engine;
@@ -28,6 +29,9 @@ use kube::api::{ApiResource, DeleteParams, DynamicObject, EvictParams, ListParam
 use kube::{Api, ResourceExt};
 use prometheus_client::registry::Registry;
 use serde_json::json;
+
+#[path = "cluster/releases.rs"]
+mod releases;
 
 #[derive(Parser)]
 struct Command {
@@ -58,12 +62,16 @@ async fn cluster_with(prepare: impl AsyncFnOnce(&Client)) -> Cluster {
 }
 
 async fn cluster_with_gate(gate: Option<&str>, prepare: impl AsyncFnOnce(&Client)) -> Cluster {
-    let feature_gates = Vec::from_iter(gate.map(|gate| format!("{gate}=true")));
-    let runtime_config = Vec::from_iter(gate.map(|_| "api/beta=true".to_owned()));
+    cluster_of(Release::DEFAULT, gate, prepare).await
+}
+
+async fn cluster_of(emulated_version: Release, gate: Option<&str>, prepare: impl AsyncFnOnce(&Client)) -> Cluster {
+    let feature_gates = Vec::from_iter(gate.into_iter().flat_map(|gates| gates.split(',')).map(|gate| format!("{gate}=true")));
+    let runtime_config = Vec::from_iter(gate.map(|_| "api/all=true".to_owned()));
     base::logging::init(0);
     let tasks = Tasks::new();
     let engine = store::Engine::in_memory(store::EngineOptions::default(), &tasks);
-    let mut options = apiserver::Options { feature_gates: feature_gates.clone(), runtime_config, ..Default::default() };
+    let mut options = apiserver::Options { emulated_version, feature_gates: feature_gates.clone(), runtime_config, ..Default::default() };
     options.auth.authorization_mode = vec!["Node".into(), "RBAC".into()];
     let server = apiserver::ApiServer::new(options, Arc::new(engine)).expect("a server");
     server.start(&tasks).await.expect("it starts");
@@ -84,9 +92,11 @@ async fn cluster_with_gate(gate: Option<&str>, prepare: impl AsyncFnOnce(&Client
     let certificate = format!("--cluster-signing-cert-file={}", certificate.display());
     let key = format!("--cluster-signing-key-file={}", key.display());
     let flags = ["test", "--leader-elect=true", "--allocate-node-cidrs", "--cluster-cidr=10.244.0.0/16", &certificate, &key, &accounts];
-    let options = Options { feature_gates, ..Command::try_parse_from(flags).expect("flags").options };
+    let options = Options { emulated_version, feature_gates, ..Command::try_parse_from(flags).expect("flags").options };
     let manager = ControllerManager::new(options, clients, "test", &mut Registry::default()).expect("options");
-    let running = manager.with_root_ca("CA".into()).run(tasks.clone());
+    let running = manager
+        .with_root_ca(if emulated_version == Release::DEFAULT { "CA".into() } else { authority.certificate_pem.clone() })
+        .run(tasks.clone());
     tasks.spawn("controller manager", async move {
         running.await;
     });
@@ -507,10 +517,7 @@ async fn autoscalers_keep_their_bounds() {
     };
     cluster.create::<HorizontalPodAutoscaler>(autoscaler("web", "apps/v1", "Deployment", 1, 3)).await;
     let deployments = cluster.api::<Deployment>();
-    wait_for("no more than three", async || {
-        deployments.get("web").await.expect("it is there").spec.is_some_and(|spec| spec.replicas == Some(3))
-    })
-    .await;
+    wait_for("no more than three", async || deployments.get("web").await.expect("it is there").spec.replicas == Some(3)).await;
     let autoscalers = cluster.api::<HorizontalPodAutoscaler>();
     let message = async |name: &str, kind: &str| {
         let status = autoscalers.get(name).await.expect("it is there").status.unwrap_or_default();
@@ -683,7 +690,7 @@ async fn a_quota_holds_pods_back_until_there_is_room() {
     let deployments = cluster.api::<Deployment>();
     let why = async || {
         let status = deployments.get("web").await.expect("it is there").status.unwrap_or_default();
-        let failure = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "ReplicaFailure");
+        let failure = status.conditions.into_iter().flatten().find(|condition| condition.type_.as_deref() == Some("ReplicaFailure"));
         failure.and_then(|condition| condition.message).unwrap_or_default()
     };
     let refused = "exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2";

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::common::pods::BY_CLAIM;
 use crate::common::{nodes, pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -25,7 +26,7 @@ use plan::{Plan, Wanted, volume_of};
 
 const SERVICE_ACCOUNT: &str = "attachdetach-controller";
 const BY_VOLUME: &str = "volume";
-const BY_CLAIM: &str = "claim";
+
 /// How long a node that is not healthy may take to unmount (upstream's ReconcilerMaxWaitForUnmountDuration).
 const UNMOUNT: Duration = Duration::from_secs(360);
 /// How often a node looks again for a volume that another one has: mostly the end of its attachment is seen before.
@@ -36,6 +37,8 @@ const ATTACH_TIMEOUT_SECONDS: i64 = 120;
 /// What is not to be said, or asked, twice.
 #[derive(Default)]
 struct Memory {
+    /// `--disable-force-detach-on-timeout`.
+    never_times_out: bool,
     /// Nodes that wait for a volume which another one has.
     waiting: HashMap<String, HashSet<String>>,
     /// Since when an attachment is not needed and still mounted.
@@ -67,7 +70,7 @@ impl Memory {
         if node.is_some_and(|node| taints::of(node).iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service")) {
             return true;
         }
-        !node.is_some_and(nodes::is_ready) && self.mounted.get(id).is_some_and(|&since| now >= since + UNMOUNT)
+        !self.never_times_out && !node.is_some_and(nodes::is_ready) && self.mounted.get(id).is_some_and(|&since| now >= since + UNMOUNT)
     }
 
     /// Starts and ends the times of a node's attachments; returns when the next one is over.
@@ -114,10 +117,10 @@ pub struct AttachDetach {
 }
 
 impl AttachDetach {
-    pub fn new(context: &Context) -> Self {
+    pub fn new(context: &Context, never_times_out: bool) -> Self {
         let (pods, attachments) = (context.informer::<KnownPod>(), context.informer::<VolumeAttachment>());
         pods.index(BY_NODE, by_node);
-        pods.index(BY_CLAIM, |pod| pod.claims().map(|(claim, _)| claim_key(pod.metadata.namespace.as_deref(), &claim)).collect());
+        pods.index(BY_CLAIM, pods::by_claim);
         attachments.index(BY_NODE, |attachment| vec![attachment.spec.node_name.clone()]);
         attachments.index(BY_VOLUME, |attachment| vec![volume_of(attachment).to_owned()]);
         Self {
@@ -129,7 +132,7 @@ impl AttachDetach {
             attachments,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
-            memory: Arc::default(),
+            memory: Arc::new(Mutex::new(Memory { never_times_out, ..Memory::default() })),
         }
     }
 
@@ -391,5 +394,13 @@ mod tests {
         assert_eq!(memory.in_use("n", None), ["v"]);
         memory.time(&[], &Plan { mounted: vec!["a".into()], ..Plan::default() }, now);
         assert!(!memory.is_given_up(None, "a", now) && memory.is_given_up(None, "a", now + UNMOUNT));
+    }
+
+    #[test]
+    fn without_the_timeout_only_the_taint_forces_a_detach() {
+        let now = Instant::now();
+        let memory = Memory { never_times_out: true, mounted: [("a".into(), now)].into(), ..Memory::default() };
+        let fenced = serde_json::from_value(json!({"spec": {"taints": [{"key": "node.kubernetes.io/out-of-service"}]}})).unwrap();
+        assert_eq!([None, Some(&fenced)].map(|node| memory.is_given_up(node, "a", now + UNMOUNT)), [false, true]);
     }
 }

@@ -21,6 +21,8 @@ pub const ACCOUNT: &str = "kubelet-serving-approver";
 /// Another node may give up an address that the request names.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
+const BY_ADDRESS: &str = "address";
+
 pub struct ServingApprover {
     requests: Informer<CertificateSigningRequest>,
     nodes: Informer<Node>,
@@ -31,12 +33,18 @@ pub struct ServingApprover {
 
 impl ServingApprover {
     pub fn new(context: &Context) -> Self {
-        Self { requests: context.informer(), nodes: context.informer(), client: context.client(ACCOUNT), waiting: Arc::default() }
+        let nodes = context.informer::<Node>();
+        nodes.index(BY_ADDRESS, |node| addresses(node).cloned().collect());
+        Self { requests: context.informer(), nodes, client: context.client(ACCOUNT), waiting: Arc::default() }
     }
 }
 
+fn addresses(node: &Node) -> impl Iterator<Item = &String> {
+    node.status.iter().flat_map(|status| status.addresses.iter().flatten()).map(|known| &known.address)
+}
+
 fn has_address(node: &Node, address: &str) -> bool {
-    node.status.iter().flat_map(|status| status.addresses.iter().flatten()).any(|known| known.address == address)
+    addresses(node).any(|known| known == address)
 }
 
 /// Whether all names in the request are the node's own, and no other node's.
@@ -86,7 +94,8 @@ impl Controller for ServingApprover {
             csr.spec.username.as_deref().filter(|user| *user == request.common_name).and_then(|user| user.strip_prefix("system:node:"));
         let Some(node) = node.filter(|_| checks::check(checks::KUBELET_SERVING, &request, usages).is_ok()) else { return Ok(Next::Done) };
         self.waiting.lock().insert(node.to_owned(), name.clone());
-        let nodes = self.nodes.list();
+        let holders = request.ip_addresses.iter().flat_map(|address| self.nodes.by_index(BY_ADDRESS, &address.to_string()));
+        let nodes: Vec<_> = self.nodes.get(None, node).into_iter().chain(holders).collect();
         if !is_own(&request, node, nodes.iter().map(|node| &**node)) {
             return Ok(Next::After(LOOK_AGAIN));
         }

@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 
 /// No more calls are under way: the server's queues take 300 of one user, and refuse the rest.
 const AT_ONCE: usize = 128;
@@ -14,6 +15,11 @@ pub async fn all<F: Future>(total: usize, mut call: impl FnMut(usize) -> F) -> V
         results.extend(join_all((first..total.min(first + AT_ONCE)).map(&mut call)).await);
     }
     results
+}
+
+/// Runs all calls, a few at a time. For background work, which should share the datastore's commits but not crowd out other requests.
+pub async fn paced<F: Future>(total: usize, call: impl FnMut(usize) -> F) -> Vec<F::Output> {
+    stream::iter(0..total).map(call).buffered(16).collect().await
 }
 
 /// Runs `total` calls in batches of 1, 2, 4, ... and stops after a batch with a failure (`slowStartBatch` in pkg/controller/replicaset). Returns how many

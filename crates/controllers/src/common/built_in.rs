@@ -146,13 +146,14 @@ pub(crate) fn view(node: &Node) -> impl PartialEq + '_ {
 pub(crate) fn extend(mut pods: Vec<Arc<KnownPod>>, service: &Service, nodes: &Informer<Node>) -> Vec<Arc<KnownPod>> {
     match Component::selected_by(service) {
         Some(Component::Dns) if pods.iter().any(|pod| is_serving(pod)) => {}
-        Some(component) => pods.extend(nodes.list().iter().filter_map(|node| component.stand_in(node)).map(Arc::new)),
+        Some(component) => pods.extend(nodes.by_index(ANNOTATION, "").iter().filter_map(|node| component.stand_in(node)).map(Arc::new)),
         None => {}
     }
     pods
 }
 
 pub(crate) fn watch(nodes: &Informer<Node>, services: &Informer<Service>, queue: &WorkQueue<ObjectKey>) {
+    nodes.index(ANNOTATION, |node| Vec::from_iter(node.annotations().contains_key(ANNOTATION).then(String::new)));
     let (services, queue) = (services.clone(), queue.clone());
     nodes.on_change(move |delta| {
         let [old, new] = [delta.old(), delta.current()].map(|node| node.filter(|node| node.annotations().contains_key(ANNOTATION)));

@@ -16,8 +16,11 @@ use crate::frame::{Error, Result};
 /// Index of objects by the uid of their controller; orphans are under `orphans` of their namespace.
 pub const BY_CONTROLLER: &str = "controller";
 
+/// With no more orphans than this in a namespace, matching them is cheaper than a lookup that also finds the owner's children.
+const FEW_ORPHANS: usize = 16;
+
 /// The entry of objects without a controller in a namespace.
-pub fn orphans(namespace: &str) -> String {
+fn orphans(namespace: &str) -> String {
     format!("/{namespace}")
 }
 
@@ -29,30 +32,36 @@ pub fn by_controller<K: Resource>(object: &K) -> Vec<String> {
     }
 }
 
-/// The children of an owner, and the orphans beside it; `cache` has the index `BY_CONTROLLER`.
-pub fn candidates<C: Object>(cache: &Informer<C>, owner_uid: &str, namespace: &str) -> Vec<Arc<C>> {
+/// The orphans that a selector matches; `cache` has the index `BY_CONTROLLER`.
+pub fn adoptable<C: Object>(cache: &Informer<C>, namespace: &str, selector: &Selector) -> Vec<Arc<C>> {
+    let entry = orphans(namespace);
+    let are_few = cache.count_by_index(BY_CONTROLLER, &entry) <= FEW_ORPHANS;
+    let mut found = if are_few { cache.by_index(BY_CONTROLLER, &entry) } else { cache.select(namespace, selector) };
+    found.retain(|child| client::controller_of(child.meta()).is_none() && selector.matches_opt(child.meta().labels.as_ref()));
+    found
+}
+
+/// The children of an owner, and the orphans that it may adopt.
+pub fn candidates<C: Object>(cache: &Informer<C>, owner_uid: &str, namespace: &str, selector: &Selector) -> Vec<Arc<C>> {
     let mut found = cache.by_index(BY_CONTROLLER, owner_uid);
-    found.extend(cache.by_index(BY_CONTROLLER, &orphans(namespace)));
+    found.extend(adoptable(cache, namespace, selector));
     found
 }
 
 /// Wakes the owner of whatever changes; an orphan wakes those that may adopt it.
-pub fn wake<P, C>(queue: &WorkQueue<ObjectKey>, parents: &Informer<P>, children: &Informer<C>, may_adopt: fn(&P, &C) -> bool)
+pub fn wake<P, C>(queue: &WorkQueue<ObjectKey>, parents: &Informer<P>, children: &Informer<C>, selector: fn(&P) -> Option<Selector>)
 where
     P: Object<DynamicType = ()>,
     C: Object,
 {
-    let (queue, parents) = (queue.clone(), parents.clone());
+    let (queue, parents) = (queue.clone(), parents.index_selectors(selector).clone());
     children.on_change(move |delta| {
         for child in [delta.old(), delta.current()].into_iter().flatten() {
             let namespace = child.meta().namespace.as_deref().unwrap_or_default();
             match client::controller_of(child.meta()) {
                 Some(owner) if owner.kind == P::kind(&()) => queue.add(ObjectKey::new(namespace, owner.name.as_str())),
                 Some(_) => {}
-                None => {
-                    let adopting = parents.list_in(namespace).into_iter().filter(|parent| may_adopt(parent, child));
-                    adopting.for_each(|parent| queue.add(client::key_of(&*parent)));
-                }
+                None => parents.selecting(child.meta()).iter().for_each(|parent| queue.add(client::key_of(&**parent))),
             }
         }
     });
@@ -79,9 +88,15 @@ where
 
     /// The same where the labels are not enough to belong.
     pub async fn claim_members(&self, selector: &Selector, cache: &Informer<C>, is_member: impl Fn(&C) -> bool) -> Result<Vec<Arc<C>>> {
+        let uid = self.parent.meta().uid.as_deref().unwrap_or_default();
+        self.claim_among(selector, candidates(cache, uid, &self.key.namespace, selector), is_member).await
+    }
+
+    /// The same for some of the candidates.
+    pub async fn claim_among(&self, selector: &Selector, candidates: Vec<Arc<C>>, is_member: impl Fn(&C) -> bool) -> Result<Vec<Arc<C>>> {
         let owner = client::owner_reference(self.parent);
         let mut claimed = Vec::new();
-        for child in candidates(cache, &owner.uid, &self.key.namespace) {
+        for child in candidates {
             match owners::claim(self.parent.meta(), selector, child.meta()) {
                 Claim::Ignore => {}
                 Claim::Adopt if !is_member(&child) => {}

@@ -43,7 +43,7 @@ fn data(template: &PodTemplateSpec) -> Value {
 
 /// Whether a revision keeps the template of `data`, however it was written.
 fn keeps(revision: &ControllerRevision, data: &Value) -> bool {
-    let is_same = revision.data.as_ref().is_some_and(|known| known.0 == *data);
+    let is_same = revision.data.0 == *data;
     is_same || template_of(revision).is_some_and(|template| self::data(&template) == *data)
 }
 
@@ -61,7 +61,7 @@ fn revision_name(owner: &str, hash: &str) -> String {
 
 /// The pod template that a revision keeps.
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
+    let mut template = revision.data.0.pointer("/spec/template")?.clone();
     template.as_object_mut()?.remove("$patch");
     codec::Codec::decode_value(&template).ok()
 }
@@ -79,11 +79,11 @@ pub fn current<K: Object<DynamicType = ()>>(
     revisions: &[Arc<ControllerRevision>],
 ) -> Current {
     let data = data(template);
-    let highest = revisions.iter().map(|revision| revision.revision).max().unwrap_or(0);
+    let highest = revisions.iter().filter_map(|revision| revision.revision).max().unwrap_or(0);
     let same = revisions.iter().filter(|revision| keeps(revision, &data)).max_by_key(|revision| revision.revision);
     match same {
-        Some(known) if known.revision == highest => Current::Known(known.clone()),
-        Some(known) => Current::Raise(Box::new(ControllerRevision { revision: highest + 1, ..ControllerRevision::clone(known) })),
+        Some(known) if known.revision.unwrap_or(0) == highest => Current::Known(known.clone()),
+        Some(known) => Current::Raise(Box::new(ControllerRevision { revision: Some(highest + 1), ..ControllerRevision::clone(known) })),
         None => {
             let hash = hash(&data, collisions);
             let mut labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
@@ -96,7 +96,7 @@ pub fn current<K: Object<DynamicType = ()>>(
                 owner_references: Some(vec![client::owner_reference(owner)]),
                 ..ObjectMeta::default()
             };
-            Current::Create(Box::new(ControllerRevision { metadata, data: Some(RawExtension(data)), revision: highest + 1 }))
+            Current::Create(Box::new(ControllerRevision { metadata, data: RawExtension(data), revision: Some(highest + 1) }))
         }
     }
 }
@@ -116,7 +116,7 @@ pub async fn write(
             Err(error) if error.is_already_exists() => {
                 let existing = api.get(name_of(&revision)).await?;
                 // Whoever it belonged to: an owner that comes again takes over the pods of the one before, and must not replace them.
-                if !revision.data.as_ref().is_some_and(|data| keeps(&existing, &data.0)) {
+                if !keeps(&existing, &revision.data.0) {
                     return Ok(None);
                 }
                 existing
@@ -181,12 +181,12 @@ mod tests {
         let of = |image: &str, known: &[Arc<ControllerRevision>]| current(&owner, &template(image), REVISION_HASH, None, known);
         let Current::Create(one) = of("one", &[]) else { panic!("a first revision") };
         let Current::Create(two) = of("two", &[Arc::from(one.clone())]) else { panic!("a second revision") };
-        assert_eq!((one.revision, two.revision), (1, 2));
+        assert_eq!((one.revision, two.revision), (Some(1), Some(2)));
         let kept = template_of(&one).expect("a template");
         assert_eq!(kept.spec.expect("a spec").containers[0].image.as_deref(), Some("one"));
         let all = [Arc::from(one), Arc::from(two)];
         assert!(matches!(of("two", &all), Current::Known(_)));
-        assert!(matches!(of("one", &all), Current::Raise(raised) if raised.revision == 3));
+        assert!(matches!(of("one", &all), Current::Raise(raised) if raised.revision == Some(3)));
         let is_live = |revision: &ControllerRevision| name_of(revision) == name_of(&all[1]);
         assert_eq!(superfluous(&all, is_live, 0).len(), 1);
         assert_eq!(superfluous(&all, is_live, 1).len(), 0);
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn names_are_upstreams() {
         let revision = upstreams();
-        let hash = hash(&revision.data.as_ref().expect("data").0, None);
+        let hash = hash(&revision.data.0, None);
         assert_eq!(revision_name("nginx-sts", &hash), name_of(&revision));
         assert_eq!(revision_name(&"x".repeat(250), "y").len(), 225);
     }
@@ -224,7 +224,7 @@ mod tests {
         let container = json!({"name": "nginx", "image": "nginx", "env": [{"name": "A", "value": ""}], "resources": {}});
         let mut old = upstreams();
         let template = json!({"$patch": "replace", "metadata": {"labels": {"app": "nginx-sts"}}, "spec": {"containers": [container]}});
-        old.data = Some(RawExtension(json!({"spec": {"template": template}})));
+        old.data = RawExtension(json!({"spec": {"template": template}}));
         assert!(known(json!({"containers": [{"name": "nginx", "image": "nginx", "env": [{"name": "A"}]}]}), old));
     }
 }

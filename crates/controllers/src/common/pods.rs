@@ -72,13 +72,33 @@ fn restarts(pod: &KnownPod) -> i32 {
     statuses.iter().map(|status| status.restart_count).max().unwrap_or(0)
 }
 
-fn deletion_cost(pod: &KnownPod) -> i32 {
+pub fn deletion_cost(pod: &KnownPod) -> i32 {
     pod.metadata.annotations.as_ref().and_then(|all| all.get(DELETION_COST)).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Index of pods by their PersistentVolumeClaims, as `NAMESPACE/NAME`.
+pub const BY_CLAIM: &str = "claim";
+
+pub fn by_claim(pod: &KnownPod) -> Vec<String> {
+    pod.claims().map(|(name, _)| format!("{}/{name}", pod.metadata.namespace.as_deref().unwrap_or_default())).collect()
+}
+
+/// Index of pods by their PodGroup, as `NAMESPACE/NAME`.
+pub const BY_GROUP: &str = "group";
+
+pub fn by_group(pod: &KnownPod) -> Vec<String> {
+    let group = pod.spec.as_ref().and_then(|spec| spec.scheduling_group.as_ref()?.pod_group_name.as_ref());
+    Vec::from_iter(group.map(|name| format!("{}/{name}", pod.metadata.namespace.as_deref().unwrap_or_default())))
 }
 
 /// Sorts pods so that those to delete come first (`ActivePodsWithRanks.Less` in pkg/controller/controller_utils.go). `rank` is how many related pods run
 /// on the pod's node.
-pub fn sort_for_deletion<P: AsRef<KnownPod>>(pods: &mut [P], rank: impl Fn(&KnownPod) -> usize, now: Timestamp) {
+pub fn sort_for_deletion<P: AsRef<KnownPod>>(
+    pods: &mut [P],
+    cost: fn(&KnownPod) -> i32,
+    rank: impl Fn(&KnownPod) -> usize,
+    now: Timestamp,
+) {
     // One key for each pod: upstream's comparison asks the uid in between for some pairs only, which is no total order, and Rust's sort may panic on that.
     pods.sort_by_cached_key(|pod| {
         let pod: &KnownPod = pod.as_ref();
@@ -88,7 +108,7 @@ pub fn sort_for_deletion<P: AsRef<KnownPod>>(pods: &mut [P], rank: impl Fn(&Know
             _ => 2,
         };
         let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        let first = (pod.node_name().is_some(), progress, is_ready(pod), deletion_cost(pod), Reverse(rank(pod)));
+        let first = (pod.node_name().is_some(), progress, is_ready(pod), cost(pod), Reverse(rank(pod)));
         (first, age_bucket(ready_since(pod), now), Reverse(restarts(pod)), age_bucket(created, now), pod.metadata.uid.clone())
     });
 }
@@ -148,7 +168,7 @@ mod tests {
         let now = Timestamp::from_second(1_000_000).expect("in range");
         let check = |first: Given, second: Given| {
             let mut pods = vec![pod(&second), pod(&first)];
-            sort_for_deletion(&mut pods, |pod| usize::from(pod.node_name() == Some("full")), now);
+            sort_for_deletion(&mut pods, deletion_cost, |pod| usize::from(pod.node_name() == Some("full")), now);
             assert_eq!(pods[0].metadata.name.as_deref(), Some(first.0), "{} before {}", first.0, second.0);
         };
         check(Given("unassigned", None, "Running", Some(9), 0, 9, 9), Given("assigned", Some("n"), "Pending", None, 0, 9, 0));
@@ -178,7 +198,7 @@ mod tests {
             pod
         };
         let mut pods: Vec<_> = (0..100).map(|number| numbered(number * 37 % 100)).collect();
-        sort_for_deletion(&mut pods, |_| 0, now);
+        sort_for_deletion(&mut pods, deletion_cost, |_| 0, now);
         assert!(pods.iter().map(|pod| (Reverse(restarts(pod)), &pod.metadata.uid)).is_sorted());
     }
 

@@ -1,6 +1,6 @@
-//! Which nodes get a pod of a DaemonSet, which pods go, how an update proceeds, and the status (pkg/controller/daemon). Pure.
+//! The state of a DaemonSet on all nodes, updated one node at a time, and from it the next pods to create and delete and the status. Pure.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use api::IntOrString;
@@ -9,16 +9,10 @@ use api::core::v1::Node;
 use client::known::KnownPod;
 use jiff::Timestamp;
 
-use super::pod::{belongs, is_updated, target_node};
-use crate::common::pods;
+use super::node::{Fact, NodeState, Target};
 
-pub struct Snapshot {
-    pub set: Arc<DaemonSet>,
-    pub hash: String,
-    pub nodes: Vec<Arc<Node>>,
-    /// The pods that the set owns.
-    pub pods: Vec<Arc<KnownPod>>,
-}
+/// Pods created, and pods deleted, in one sync.
+pub const BURST: usize = 250;
 
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -29,78 +23,126 @@ pub struct Plan {
     pub replace: Vec<Arc<KnownPod>>,
 }
 
-type ByNode<'a> = HashMap<&'a str, Vec<&'a Arc<KnownPod>>>;
+pub struct Rollout {
+    pub target: Target,
+    nodes: HashMap<String, NodeState>,
+    counts: BTreeMap<Fact, usize>,
+    /// The nodes that have each fact that calls for an action.
+    actions: BTreeMap<Fact, BTreeSet<String>>,
+    /// How many nodes have a pod of each revision.
+    revisions: BTreeMap<String, usize>,
+    /// The second in which maturing pods were last checked.
+    checked: i64,
+}
 
-fn by_node(snapshot: &Snapshot) -> ByNode<'_> {
-    let mut nodes: ByNode<'_> = HashMap::new();
-    // A pod that has ended and is deleted only waits for a finalizer: its place is free.
-    for pod in snapshot.pods.iter().filter(|pod| !(pods::is_finished(pod) && pods::is_terminating(pod))) {
-        nodes.entry(target_node(pod).unwrap_or_default()).or_default().push(pod);
+impl Rollout {
+    pub fn new(set: Arc<DaemonSet>, hash: String) -> Self {
+        let target = Target { surges: limits(&set, 1).0 > 0, set, hash };
+        Self { target, nodes: HashMap::new(), counts: BTreeMap::new(), actions: BTreeMap::new(), revisions: BTreeMap::new(), checked: 0 }
     }
-    nodes
-        .values_mut()
-        .for_each(|pods| pods.sort_by_key(|pod| (pod.node_name().is_none(), pod.metadata.creation_timestamp.as_ref().map(|time| time.0))));
-    nodes
-}
 
-fn min_ready(set: &DaemonSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
-}
+    /// Whether the states of the nodes are valid for this version of the DaemonSet.
+    pub fn is_for(&self, set: &DaemonSet, hash: &str) -> bool {
+        let (old, new) = (&self.target.set.metadata, &set.metadata);
+        (&old.uid, old.generation, &old.annotations) == (&new.uid, new.generation, &new.annotations) && self.target.hash == hash
+    }
 
-pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
-    let by_node = by_node(snapshot);
-    let (surge, _) = limits(snapshot);
-    for node in &snapshot.nodes {
-        let name = node.metadata.name.as_deref().unwrap_or_default();
-        let (start, stay) = belongs(&snapshot.set, node);
-        let here = by_node.get(name).map(Vec::as_slice).unwrap_or_default();
-        if start && here.is_empty() {
-            plan.create.push(name.to_owned());
-        } else if stay {
-            keep_one(snapshot, here, surge > 0, &mut plan);
-        } else {
-            plan.delete.extend(here.iter().filter(|pod| !pods::is_terminating(pod)).map(|pod| Arc::clone(pod)));
+    /// `pods`: all that the DaemonSet has on the node or waiting for it.
+    pub fn update(&mut self, name: &str, node: Option<&Node>, pods: Vec<Arc<KnownPod>>, now: Timestamp) {
+        let (old, new) = (self.nodes.remove(name).unwrap_or_default(), NodeState::new(&self.target, node, pods, now));
+        for fact in old.facts {
+            *self.counts.entry(fact).or_default() -= 1;
+            self.actions.entry(fact).or_default().remove(name);
+        }
+        for &fact in &new.facts {
+            *self.counts.entry(fact).or_default() += 1;
+            self.actions.entry(fact).or_default().extend((fact >= Fact::Missing).then(|| name.to_owned()));
+        }
+        old.revisions.into_iter().for_each(|hash| *self.revisions.entry(hash).or_default() -= 1);
+        new.revisions.iter().for_each(|hash| *self.revisions.entry(hash.clone()).or_default() += 1);
+        if !new.facts.is_empty() || !new.revisions.is_empty() {
+            self.nodes.insert(name.to_owned(), new);
         }
     }
-    // Pods that wait for nodes that are gone would wait for ever.
-    let exists = |name: &str| snapshot.nodes.iter().any(|node| node.metadata.name.as_deref() == Some(name));
-    let lost = snapshot.pods.iter().filter(|pod| pod.node_name().is_none() && !pods::is_terminating(pod));
-    plan.delete.extend(lost.filter(|pod| !target_node(pod).is_some_and(exists)).cloned());
-    if plan.create.is_empty() && is_rolling(&snapshot.set) {
-        roll(snapshot, &by_node, now, &mut plan);
-    }
-    plan
-}
 
-/// One pod per node, the oldest; with surge one of each revision.
-fn keep_one(snapshot: &Snapshot, here: &[&Arc<KnownPod>], surging: bool, plan: &mut Plan) {
-    let (finished, running): (Vec<_>, Vec<_>) =
-        here.iter().filter(|pod| !pods::is_terminating(pod)).partition(|pod| pods::is_finished(pod));
-    plan.replace.extend(finished.into_iter().map(Arc::clone));
-    let (mut new, mut old) = (0, 0);
-    for pod in running {
-        let count = if surging && is_updated(pod, &snapshot.set, &snapshot.hash) { &mut new } else { &mut old };
-        *count += 1;
-        if *count > 1 {
-            plan.delete.push(Arc::clone(pod));
+    /// The nodes whose state may have changed by time alone since the last call.
+    pub fn due(&mut self, now: Timestamp) -> Vec<String> {
+        let is_new_second = std::mem::replace(&mut self.checked, now.as_second()) != now.as_second();
+        if is_new_second { self.with(Fact::Maturing).cloned().collect() } else { Vec::new() }
+    }
+
+    pub fn count(&self, fact: Fact) -> usize {
+        self.counts.get(&fact).copied().unwrap_or(0)
+    }
+
+    pub fn uses_revision(&self, hash: &str) -> bool {
+        self.target.hash == hash || self.revisions.get(hash).is_some_and(|nodes| *nodes > 0)
+    }
+
+    fn with(&self, fact: Fact) -> impl Iterator<Item = &String> {
+        self.actions.get(&fact).into_iter().flatten()
+    }
+
+    pub fn plan(&self) -> Plan {
+        let mut plan = Plan { create: self.with(Fact::Missing).take(BURST).cloned().collect(), ..Plan::default() };
+        for state in self.with(Fact::Untidy).map(|name| &self.nodes[name]) {
+            plan.delete.extend_from_slice(&state.surplus);
+            plan.replace.extend_from_slice(&state.finished);
+            if plan.delete.len() >= BURST {
+                break;
+            }
+        }
+        if plan.create.is_empty() && is_rolling(&self.target.set) {
+            self.roll(&mut plan);
+        }
+        plan
+    }
+
+    fn roll(&self, plan: &mut Plan) {
+        let (max_surge, max_unavailable) = limits(&self.target.set, self.count(Fact::Desired));
+        let old = |fact| self.with(fact).take(BURST).filter_map(|name| self.nodes[name].old.clone());
+        if self.target.surges {
+            // Surge promises that nothing is missing: a pod that gets no successor goes when the other nodes serve without it.
+            let spare = self.count(Fact::Serving).saturating_sub(self.count(Fact::Desired));
+            plan.delete.extend(old(Fact::Superseded).chain(old(Fact::Stranded).take(spare)));
+            let room = max_surge.saturating_sub(self.count(Fact::Surging));
+            plan.create.extend(self.with(Fact::Broken).chain(self.with(Fact::Outdated).take(room)).take(BURST).cloned());
+        } else {
+            // What does not work may be replaced at any time.
+            let room = max_unavailable.saturating_sub(self.count(Fact::Disrupted) + self.count(Fact::Broken));
+            plan.delete.extend(old(Fact::Broken).chain(old(Fact::Outdated).take(room)));
+        }
+        let mut seen = HashSet::new();
+        plan.delete.retain(|pod| seen.insert(pod.metadata.uid.clone()));
+    }
+
+    pub fn status(&self, set: &DaemonSet) -> DaemonSetStatus {
+        let count = |fact| i32::try_from(self.count(fact)).unwrap_or(i32::MAX);
+        DaemonSetStatus {
+            observed_generation: set.metadata.generation,
+            desired_number_scheduled: count(Fact::Desired),
+            current_number_scheduled: count(Fact::Scheduled),
+            number_misscheduled: count(Fact::Misscheduled),
+            number_ready: count(Fact::Ready),
+            number_available: Some(count(Fact::Available)),
+            number_unavailable: Some(count(Fact::Desired) - count(Fact::Available)),
+            updated_number_scheduled: Some(count(Fact::Updated)),
+            ..set.status.clone().unwrap_or_default()
         }
     }
 }
 
 fn is_rolling(set: &DaemonSet) -> bool {
-    let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref()).and_then(|strategy| strategy.type_.as_deref());
+    let strategy = set.spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
     strategy != Some("OnDelete")
 }
 
 /// Surplus and missing pods that an update may cause.
-fn limits(snapshot: &Snapshot) -> (usize, usize) {
-    if !is_rolling(&snapshot.set) {
+fn limits(set: &DaemonSet, desired: usize) -> (usize, usize) {
+    if !is_rolling(set) {
         return (0, 0);
     }
-    let rolling =
-        snapshot.set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref()).and_then(|strategy| strategy.rolling_update.as_ref());
-    let desired = snapshot.nodes.iter().filter(|node| belongs(&snapshot.set, node).0).count();
+    let rolling = set.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
     let surge = rolling.and_then(|rolling| rolling.max_surge.as_ref()).map_or(0, |value| scaled(value, desired));
     let unavailable = rolling.and_then(|rolling| rolling.max_unavailable.as_ref()).map_or(1, |value| scaled(value, desired));
     if surge == 0 && unavailable == 0 && desired > 0 { (0, 1) } else { (surge, unavailable) }
@@ -115,102 +157,6 @@ fn scaled(value: &IntOrString, total: usize) -> usize {
             (percent * total).div_ceil(100)
         }
     }
-}
-
-/// The one running pod of the wanted revision and the one of another.
-type Pair<'a> = (Option<&'a Arc<KnownPod>>, Option<&'a Arc<KnownPod>>);
-
-/// `None` when there are more than one of either: they are cleaned up first.
-fn pair<'a>(here: &[&'a Arc<KnownPod>], snapshot: &Snapshot) -> Option<Pair<'a>> {
-    let (new, old): (Vec<&Arc<KnownPod>>, Vec<&Arc<KnownPod>>) =
-        here.iter().filter(|pod| !pods::is_terminating(pod)).partition(|pod| is_updated(pod, &snapshot.set, &snapshot.hash));
-    (new.len() <= 1 && old.len() <= 1).then(|| (new.first().copied(), old.first().copied()))
-}
-
-fn roll(snapshot: &Snapshot, by_node: &ByNode<'_>, now: Timestamp, plan: &mut Plan) {
-    let (max_surge, max_unavailable) = limits(snapshot);
-    let available = |pod: &KnownPod| pods::is_available(pod, min_ready(&snapshot.set), now);
-    let fitting = snapshot.nodes.iter().filter_map(|node| {
-        let (start, stay) = belongs(&snapshot.set, node);
-        node.metadata.name.as_deref().filter(|_| stay).map(|name| (name, start))
-    });
-    let mut nodes: Vec<(&str, bool)> = fitting.collect();
-    nodes.sort();
-    let (mut unavailable, mut surging, mut serving, mut desired) = (0, 0, 0_usize, 0);
-    let (mut broken, mut candidates, mut done, mut stranded) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for (name, start) in nodes {
-        let here = by_node.get(name).map(Vec::as_slice).unwrap_or_default();
-        let running = pair(here, snapshot);
-        desired += usize::from(start);
-        serving += usize::from(running.and_then(|(new, old)| old.or(new)).is_some_and(|pod| available(pod)));
-        match running {
-            None => unavailable += 1,
-            // No pod is missed where none may start.
-            Some((None, None)) => unavailable += usize::from(start),
-            Some((None, Some(old))) if max_surge > 0 && !start => {
-                if available(old) {
-                    stranded.push(old)
-                } else {
-                    done.push(old)
-                }
-            }
-            Some((Some(new), Some(old))) if max_surge > 0 => {
-                if available(new) {
-                    done.push(old)
-                } else {
-                    surging += 1
-                }
-            }
-            Some((Some(new), _)) => unavailable += usize::from(!available(new)),
-            Some((None, Some(old))) if available(old) => candidates.push((name, old)),
-            Some((None, Some(old))) => broken.push((name, old)),
-        }
-    }
-    if max_surge > 0 {
-        let room = max_surge.saturating_sub(surging);
-        plan.delete.extend(done.into_iter().cloned());
-        // Surge promises that nothing is missing: a pod that gets no successor goes when the other nodes serve without it.
-        plan.delete.extend(stranded.into_iter().take(serving.saturating_sub(desired)).cloned());
-        plan.create.extend(broken.iter().map(|(name, _)| (*name).to_owned()));
-        plan.create.extend(candidates.iter().take(room).map(|(name, _)| (*name).to_owned()));
-    } else {
-        // What does not work may be replaced at any time.
-        plan.delete.extend(broken.iter().map(|(_, pod)| Arc::clone(pod)));
-        let room = max_unavailable.saturating_sub(unavailable + broken.len());
-        plan.delete.extend(candidates.iter().take(room).map(|(_, pod)| Arc::clone(pod)));
-    }
-    let mut seen = std::collections::HashSet::new();
-    plan.delete.retain(|pod| seen.insert(pod.metadata.uid.clone()));
-}
-
-pub fn status(snapshot: &Snapshot, now: Timestamp) -> DaemonSetStatus {
-    let set = &snapshot.set;
-    let by_node = by_node(snapshot);
-    let old = set.status.clone().unwrap_or_default();
-    let mut status = DaemonSetStatus {
-        observed_generation: set.metadata.generation,
-        collision_count: old.collision_count,
-        conditions: old.conditions,
-        ..DaemonSetStatus::default()
-    };
-    let (mut available, mut updated) = (0, 0);
-    for node in &snapshot.nodes {
-        let first = by_node.get(node.metadata.name.as_deref().unwrap_or_default()).and_then(|pods| pods.first());
-        if !belongs(set, node).0 {
-            status.number_misscheduled += i32::from(first.is_some());
-            continue;
-        }
-        status.desired_number_scheduled += 1;
-        let Some(pod) = first else { continue };
-        status.current_number_scheduled += 1;
-        status.number_ready += i32::from(pods::is_ready(pod));
-        available += i32::from(pods::is_available(pod, min_ready(set), now));
-        updated += i32::from(is_updated(pod, &snapshot.set, &snapshot.hash));
-    }
-    status.number_available = Some(available);
-    status.updated_number_scheduled = Some(updated);
-    status.number_unavailable = Some((status.desired_number_scheduled - available).max(0));
-    status
 }
 
 /// Absent and zero are the same.

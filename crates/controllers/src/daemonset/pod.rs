@@ -18,7 +18,7 @@ fn template_generation(set: &DaemonSet) -> Option<&String> {
 }
 
 pub fn template_of(set: &DaemonSet) -> PodTemplateSpec {
-    set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default()
+    set.spec.template.clone()
 }
 
 /// The tolerations that daemons have of themselves: they stay where others must go.
@@ -69,12 +69,15 @@ pub fn new_pod(set: &DaemonSet, hash: &str, node: &str) -> Pod {
 
 /// Whether the set's pod should start on the node, and whether one that runs there may stay (`NodeShouldRunDaemonPod`).
 pub fn belongs(set: &DaemonSet, node: &Node) -> (bool, bool) {
-    let spec = template_of(set).spec.unwrap_or_default();
+    let Some(spec) = &set.spec.template.spec else { return (false, false) };
     let named = spec.node_name.as_deref().is_none_or(|name| name.is_empty() || node.metadata.name.as_deref() == Some(name));
-    if !named || !placement::affinity_allows(&spec, node) {
+    if !named || !placement::affinity_allows(spec, node) {
         return (false, false);
     }
-    let mut tolerations = spec.tolerations.unwrap_or_default();
+    if taints::of(node).is_empty() {
+        return (true, true);
+    }
+    let mut tolerations = spec.tolerations.clone().unwrap_or_default();
     tolerations.extend(daemon_tolerations(spec.host_network == Some(true)));
     let tolerated = |effect: &str| {
         let mut relevant = taints::of(node).iter().filter(|taint| taint.effect == effect);

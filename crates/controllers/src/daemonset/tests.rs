@@ -2,8 +2,36 @@
 
 use serde_json::{Value, json};
 
-use super::plan::{Plan, Snapshot, plan, status};
+use super::plan::Plan;
 use super::*;
+
+struct Snapshot {
+    set: Arc<DaemonSet>,
+    nodes: Vec<Arc<Node>>,
+    pods: Vec<Arc<KnownPod>>,
+}
+
+/// Each node passes through other states first, which must leave no trace.
+fn rollout(given: &Snapshot) -> Rollout {
+    let mut rollout = Rollout::new(given.set.clone(), "new".into());
+    for name in given.nodes.iter().filter_map(|node| node.metadata.name.clone()).chain(given.pods.iter().map(|pod| node_of(pod))) {
+        let node = given.nodes.iter().find(|node| node.metadata.name.as_ref() == Some(&name));
+        let here = given.pods.iter().filter(|pod| node_of(pod) == name).cloned().collect();
+        for pods in [vec![], vec![pod(0, &format!("{name}/past:failed"))], here] {
+            rollout.update(&name, node.map(Arc::as_ref), pods, base::clock::now());
+        }
+    }
+    assert!(!rollout.uses_revision("past"));
+    rollout
+}
+
+fn plan(given: &Snapshot) -> Plan {
+    rollout(given).plan()
+}
+
+fn status(given: &Snapshot) -> DaemonSetStatus {
+    rollout(given).status(&given.set)
+}
 
 fn set(strategy: Value) -> DaemonSet {
     let template = json!({"metadata": {"labels": {"app": "d"}}, "spec": {"containers": [{"name": "c"}], "nodeSelector": {"os": "linux"}}});
@@ -45,7 +73,7 @@ fn pod(index: usize, text: &str) -> Arc<KnownPod> {
 fn snapshot(strategy: Value, nodes: &[&str], pods: &[&str]) -> Snapshot {
     Snapshot {
         set: Arc::new(set(strategy)),
-        hash: "new".into(),
+
         nodes: nodes.iter().map(|text| node(text)).collect(),
         pods: pods.iter().enumerate().map(|(index, text)| pod(index, text)).collect(),
     }
@@ -61,7 +89,7 @@ fn texts(plan: &Plan) -> Vec<String> {
 }
 
 fn check(strategy: Value, nodes: &[&str], pods: &[&str], expected: &[&str]) {
-    assert_eq!(texts(&plan(&snapshot(strategy, nodes, pods), base::clock::now())), expected, "{nodes:?} {pods:?}");
+    assert_eq!(texts(&plan(&snapshot(strategy, nodes, pods))), expected, "{nodes:?} {pods:?}");
 }
 
 #[test]
@@ -95,7 +123,7 @@ fn updates_keep_their_limits() {
 
 #[test]
 fn status_counts() {
-    let status = status(&snapshot(json!({}), &["a", "b", "c", "win"], &["a/new", "b/old:unready", "win/new"]), base::clock::now());
+    let status = status(&snapshot(json!({}), &["a", "b", "c", "win"], &["a/new", "b/old:unready", "win/new"]));
     let numbers = (status.desired_number_scheduled, status.current_number_scheduled, status.number_ready, status.number_misscheduled);
     assert_eq!(numbers, (3, 2, 1, 1));
     assert_eq!((status.number_available, status.number_unavailable, status.updated_number_scheduled), (Some(1), Some(2), Some(1)));
@@ -114,7 +142,7 @@ fn a_node_where_no_pod_may_start_does_not_hold_an_update_up() {
 #[test]
 fn a_finished_pod_that_a_finalizer_holds_is_replaced() {
     check(json!({}), &["a"], &["a/new:failed:deleting"], &["create a"]);
-    let status = status(&snapshot(json!({}), &["a"], &["a/old:failed:unready:deleting", "a/new"]), base::clock::now());
+    let status = status(&snapshot(json!({}), &["a"], &["a/old:failed:unready:deleting", "a/new"]));
     assert_eq!((status.number_ready, status.updated_number_scheduled), (1, Some(1)));
 }
 
@@ -123,12 +151,12 @@ fn a_daemons_own_toleration_takes_the_place_of_one_with_a_time() {
     let key = "node.kubernetes.io/not-ready";
     let timed = json!([{"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}]);
     let mut given = snapshot(json!({}), &["a"], &["a/new"]);
-    let template = Arc::make_mut(&mut given.set).spec.as_mut().unwrap().template.spec.as_mut().unwrap();
+    let template = Arc::make_mut(&mut given.set).spec.template.spec.as_mut().unwrap();
     template.tolerations = serde_json::from_value(timed).unwrap();
     let all = super::pod::new_pod(&given.set, "new", "a").spec.unwrap().tolerations.unwrap();
     let times: Vec<_> = all.iter().filter(|one| one.key.as_deref() == Some(key)).map(|one| one.toleration_seconds).collect();
     assert_eq!(times, [None]);
-    assert!(texts(&plan(&given, base::clock::now())).is_empty(), "only the hash says whether a pod is current");
+    assert!(texts(&plan(&given)).is_empty(), "only the hash says whether a pod is current");
 }
 
 #[test]
@@ -145,7 +173,7 @@ fn a_pod_is_current_by_its_hash_or_its_template_generation() {
         assert_eq!(pod["metadata"]["labels"]["pod-template-generation"].as_str(), generation);
         let pods = vec![Arc::new(serde_json::from_value(pod).unwrap())];
         let given = Snapshot { set: Arc::new(at(Some("3"))), pods, ..snapshot(json!({}), &["a"], &[]) };
-        assert_eq!(plan(&given, base::clock::now()).delete.is_empty(), is_kept, "{generation:?} {hash}");
+        assert_eq!(plan(&given).delete.is_empty(), is_kept, "{generation:?} {hash}");
     }
 }
 
@@ -157,5 +185,19 @@ fn the_template_generation_of_an_adopted_pod_does_not_count() {
     for (created, expected) in [("2026-01-01T00:00:00Z", false), ("2026-01-02T00:00:00Z", true)] {
         let pod = json!({"metadata": {"creationTimestamp": created, "labels": {"pod-template-generation": "2"}}});
         assert_eq!(super::pod::is_updated(&serde_json::from_value(pod).unwrap(), &set, "hash"), expected, "{created}");
+    }
+}
+
+#[test]
+fn a_ready_pod_is_assessed_again_until_it_is_available() {
+    let (mut set, mut pod) = (set(json!({})), pod(0, "a/new"));
+    let at = |second| jiff::Timestamp::from_second(second).unwrap();
+    set.spec.min_ready_seconds = Some(10);
+    Arc::make_mut(&mut pod).status.as_mut().unwrap().conditions.as_mut().unwrap()[0].last_transition_time =
+        Some(api::meta::v1::Time(at(100)));
+    let mut rollout = Rollout::new(Arc::new(set), "new".into());
+    for (second, available) in [(109, 0), (110, 1)] {
+        rollout.update("a", Some(&node("a")), vec![pod.clone()], at(second));
+        assert_eq!((rollout.count(Fact::Available), rollout.due(at(second + 1)).len()), (available, 1 - available));
     }
 }

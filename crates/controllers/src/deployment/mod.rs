@@ -10,6 +10,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
+use api::features::Gate;
 use api::selector::Selector;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
@@ -34,6 +35,7 @@ pub struct DeploymentController {
     /// Writes to the ReplicaSets, and to the Deployment itself.
     written: Expectations,
     own: Expectations,
+    counts_terminating: bool,
 }
 
 impl DeploymentController {
@@ -50,6 +52,7 @@ impl DeploymentController {
             recorder: context.recorder(SERVICE_ACCOUNT),
             written: Expectations::default(),
             own: Expectations::default(),
+            counts_terminating: context.features.has(Gate::DeploymentReplicaSetTerminatingReplicas),
         }
     }
 
@@ -124,7 +127,7 @@ impl DeploymentController {
         if matches!(&error, kube::Error::Api(status) if status.is_already_exists()) {
             let existing = api.get(entry.name()).await?;
             self.written.changed(key, &existing);
-            let template = |set: &ReplicaSet| set.spec.as_ref().and_then(|spec| spec.template.clone()).unwrap_or_default();
+            let template = |set: &ReplicaSet| set.spec.template.clone().unwrap_or_default();
             let ours = client::is_controlled_by(&existing.metadata, deployment.metadata.uid.as_deref().unwrap_or_default());
             if !ours || !template::equal_ignoring_hash(&template(&existing), &template(&entry.set)) {
                 let count = deployment.status.as_ref().and_then(|status| status.collision_count).unwrap_or(0) + 1;
@@ -144,7 +147,8 @@ impl DeploymentController {
     }
 
     /// With the resource version: a status write carries the metadata too, and must not undo what others changed there.
-    async fn write_status(&self, key: &ObjectKey, deployment: Deployment, status: DeploymentStatus) -> Result<()> {
+    async fn write_status(&self, key: &ObjectKey, deployment: Deployment, mut status: DeploymentStatus) -> Result<()> {
+        status.terminating_replicas.take_if(|_| !self.counts_terminating);
         if progress::is_current(deployment.status.as_ref().unwrap_or(&DeploymentStatus::default()), &status) {
             return Ok(());
         }
@@ -164,7 +168,7 @@ impl Controller for DeploymentController {
     fn watch(&self, queue: &WorkQueue<ObjectKey>) {
         let deployments = queue.clone();
         self.deployments.on_change(move |delta| deployments.add(client::key_of(&**delta.object())));
-        children::wake(queue, &self.deployments, &self.sets, selects);
+        children::wake(queue, &self.deployments, &self.sets, selector);
         // Only Recreate cares for pods: it waits for the last old one to go.
         let (queue, sets) = (queue.clone(), self.sets.clone());
         self.pods.on_change(move |delta| {
@@ -193,8 +197,7 @@ impl Controller for DeploymentController {
         if !self.written.seen(key, &self.sets) || !self.own.seen(key, &self.deployments) {
             return Ok(Next::After(LOOK_AGAIN));
         }
-        let selector = deployment.spec.as_ref().and_then(|spec| Selector::from_label_selector(&spec.selector).ok());
-        let Some(selector) = selector.filter(|selector| !selector.is_everything()) else {
+        let Some(selector) = selector(&deployment) else {
             let note = "This deployment is selecting all pods. A non-empty selector is required.";
             self.recorder.event(&client::object_ref(&*deployment), EventType::Warning, "SelectingAll", "", note);
             return Ok(Next::Done);
@@ -206,7 +209,6 @@ impl Controller for DeploymentController {
     }
 }
 
-fn selects(deployment: &Deployment, set: &ReplicaSet) -> bool {
-    let selector = deployment.spec.as_ref().and_then(|spec| Selector::from_label_selector(&spec.selector).ok());
-    selector.is_some_and(|selector| !selector.is_everything() && selector.matches_opt(set.metadata.labels.as_ref()))
+fn selector(deployment: &Deployment) -> Option<Selector> {
+    Selector::from_label_selector(&deployment.spec.selector).ok().filter(|selector| !selector.is_everything())
 }

@@ -40,7 +40,7 @@ pub struct Entry {
 
 impl Entry {
     pub fn replicas(&self) -> i32 {
-        self.set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0)
+        self.set.spec.replicas.unwrap_or(0)
     }
 
     pub fn available(&self) -> i32 {
@@ -101,7 +101,7 @@ pub struct Model {
 }
 
 pub fn is_rolling(deployment: &Deployment) -> bool {
-    deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref()) != Some("Recreate")
+    deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate")
 }
 
 impl Model {
@@ -109,18 +109,17 @@ impl Model {
         sets.sort_by(|left, right| order(&left.metadata).cmp(&order(&right.metadata)));
         let entry = |set: Arc<ReplicaSet>| Entry { set: ReplicaSet::clone(&set), origin: Some(set), notes: Vec::new(), delete: false };
         let sets: Vec<Entry> = sets.into_iter().map(entry).collect();
-        let current = deployment.spec.as_ref().map(|spec| &spec.template);
+        let current = &deployment.spec.template;
         let matches = |entry: &Entry| {
-            let template = entry.set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-            template.zip(current).is_some_and(|(template, current)| template::equal_ignoring_hash(template, current))
+            let template = entry.set.spec.template.as_ref();
+            template.is_some_and(|template| template::equal_ignoring_hash(template, current))
         };
         let new = sets.iter().position(matches);
         Self { deployment, sets, new }
     }
 
     pub fn spec(&self) -> &DeploymentSpec {
-        static EMPTY: std::sync::LazyLock<DeploymentSpec> = std::sync::LazyLock::new(DeploymentSpec::default);
-        self.deployment.spec.as_ref().unwrap_or(&EMPTY)
+        &self.deployment.spec
     }
 
     pub fn replicas(&self) -> i32 {
@@ -188,7 +187,7 @@ impl Model {
         if before == size {
             return false;
         }
-        entry.set.spec.get_or_insert_default().replicas = Some(size);
+        entry.set.spec.replicas = Some(size);
         let direction = if before < size { "up" } else { "down" };
         entry.notes.push(format!("Scaled {direction} replica set {} from {before} to {size}", entry.name()));
         true
@@ -212,7 +211,7 @@ impl Model {
             entry.annotate(DESIRED_REPLICAS, desired.to_string());
             entry.annotate(MAX_REPLICAS, max.to_string());
         }
-        let spec = entry.set.spec.get_or_insert_default();
+        let spec = &mut entry.set.spec;
         if spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
             spec.min_ready_seconds = min_ready;
         }
@@ -240,12 +239,12 @@ impl Model {
                 owner_references: Some(vec![client::owner_reference(&*self.deployment)]),
                 ..ObjectMeta::default()
             },
-            spec: Some(api::apps::v1::ReplicaSetSpec {
+            spec: api::apps::v1::ReplicaSetSpec {
                 replicas: Some(size),
                 min_ready_seconds: spec.min_ready_seconds,
                 selector,
                 template: Some(pod_template),
-            }),
+            },
             status: None,
         };
         let notes = if size > 0 { vec![format!("Scaled up replica set {name} from 0 to {size}")] } else { Vec::new() };

@@ -16,31 +16,32 @@ const FAILURE: &str = "ReplicaFailure";
 
 /// The progress deadline in seconds, if there is one.
 fn deadline(deployment: &Deployment) -> Option<i64> {
-    let seconds = deployment.spec.as_ref()?.progress_deadline_seconds?;
+    let seconds = deployment.spec.progress_deadline_seconds?;
     (seconds != i32::MAX).then_some(i64::from(seconds))
 }
 
 fn find<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a DeploymentCondition> {
-    status.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
+    status.conditions.as_ref()?.iter().find(|condition| condition.type_.as_deref() == Some(kind))
 }
 
 fn remove(status: &mut DeploymentStatus, kind: &str) {
     if let Some(conditions) = &mut status.conditions {
-        conditions.retain(|condition| condition.type_ != kind);
+        conditions.retain(|condition| condition.type_.as_deref() != Some(kind));
     }
 }
 
 /// Sets a condition unless it has the same status and reason already (`SetDeploymentCondition`).
 fn set(status: &mut DeploymentStatus, kind: &str, value: &str, reason: &str, message: String, now: Timestamp) {
     let old = find(status, kind);
-    if old.is_some_and(|old| old.status == value && old.reason.as_deref() == Some(reason)) {
+    if old.is_some_and(|old| old.status.as_deref() == Some(value) && old.reason.as_deref() == Some(reason)) {
         return;
     }
-    let since = old.filter(|old| old.status == value).and_then(|old| old.last_transition_time.clone()).unwrap_or(Time(now));
+    let since =
+        old.filter(|old| old.status.as_deref() == Some(value)).and_then(|old| old.last_transition_time.clone()).unwrap_or(Time(now));
     remove(status, kind);
     status.conditions.get_or_insert_default().push(DeploymentCondition {
-        type_: kind.into(),
-        status: value.into(),
+        type_: Some(kind.into()),
+        status: Some(value.into()),
         reason: Some(reason.into()),
         message: Some(message),
         last_update_time: Some(Time(now)),
@@ -66,7 +67,7 @@ pub fn note_pause(deployment: &Deployment, status: &mut DeploymentStatus, now: T
 }
 
 pub fn is_paused(deployment: &Deployment) -> bool {
-    deployment.spec.as_ref().and_then(|spec| spec.paused).unwrap_or(false)
+    deployment.spec.paused.unwrap_or(false)
 }
 
 /// The new set was found or created.
@@ -143,7 +144,8 @@ pub fn progress(model: &Model, old: &DeploymentStatus, status: &mut DeploymentSt
         set(status, PROGRESSING, "True", "NewReplicaSetAvailable", format!("{subject} has successfully progressed."), now);
     } else if has_progressed(old, status) {
         // Written anew at every step: its update time is where the deadline counts from.
-        let since = current.filter(|condition| condition.status == "True").and_then(|condition| condition.last_transition_time);
+        let since =
+            current.filter(|condition| condition.status.as_deref() == Some("True")).and_then(|condition| condition.last_transition_time);
         remove(status, PROGRESSING);
         set(status, PROGRESSING, "True", "ReplicaSetUpdated", format!("{subject} is progressing."), now);
         if let (Some(since), Some(last)) = (since, status.conditions.as_mut().and_then(|conditions| conditions.last_mut())) {
@@ -177,7 +179,10 @@ fn timed_out(status: &DeploymentStatus, deadline: i64, now: Timestamp) -> bool {
 fn failures(model: &Model, status: &mut DeploymentStatus, now: Timestamp) {
     let of = |set: &ReplicaSet| {
         let conditions = set.status.as_ref()?.conditions.as_ref()?;
-        conditions.iter().find(|condition| condition.type_ == FAILURE && condition.status == "True").cloned()
+        conditions
+            .iter()
+            .find(|condition| condition.type_.as_deref() == Some(FAILURE) && condition.status.as_deref() == Some("True"))
+            .cloned()
     };
     let new = model.new.and_then(|index| of(&model.sets[index].set));
     match new.or_else(|| model.sets.iter().find_map(|entry| of(&entry.set))) {

@@ -40,12 +40,12 @@ impl World {
             revision_history_limit: Some(10),
             ..DeploymentSpec::default()
         };
-        Self { deployment: Deployment { metadata, spec: Some(spec), status: None }, sets: Vec::new(), now: 1_000_000, events: Vec::new() }
+        Self { deployment: Deployment { metadata, spec, status: None }, sets: Vec::new(), now: 1_000_000, events: Vec::new() }
     }
 
     fn spec(&mut self) -> &mut DeploymentSpec {
         *self.deployment.metadata.generation.get_or_insert(0) += 1;
-        self.deployment.spec.as_mut().unwrap()
+        &mut self.deployment.spec
     }
 
     /// Plans and applies one step. Whether anything changed.
@@ -77,9 +77,9 @@ impl World {
     /// Pods follow the sets' sizes; those of `broken` versions never become available.
     fn run_pods(&mut self, broken: &str) {
         for set in &mut self.sets {
-            let size = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0);
+            let size = set.spec.replicas.unwrap_or(0);
             let version =
-                set.spec.as_ref().and_then(|spec| spec.template.as_ref()?.metadata.as_ref()?.labels.as_ref()?.get("version").cloned());
+                set.spec.template.as_ref().and_then(|template| template.metadata.as_ref()?.labels.as_ref()?.get("version").cloned());
             let healthy = if version.as_deref() == Some(broken) { 0 } else { size };
             set.status = Some(ReplicaSetStatus {
                 replicas: size,
@@ -92,7 +92,7 @@ impl World {
     }
 
     fn sizes(&self) -> Vec<i32> {
-        self.sets.iter().map(|set| set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0)).collect()
+        self.sets.iter().map(|set| set.spec.replicas.unwrap_or(0)).collect()
     }
 
     fn available(&self) -> i32 {
@@ -116,8 +116,8 @@ impl World {
         let conditions = self.deployment.status.as_ref()?.conditions.as_ref()?;
         conditions
             .iter()
-            .find(|condition| condition.type_ == kind)
-            .map(|it| format!("{} {}", it.status, it.reason.as_deref().unwrap_or_default()))
+            .find(|condition| condition.type_.as_deref() == Some(kind))
+            .map(|it| format!("{} {}", it.status.as_deref().unwrap_or_default(), it.reason.as_deref().unwrap_or_default()))
     }
 
     fn revision(&self) -> Option<&str> {
@@ -293,11 +293,11 @@ fn scaling_in_the_middle_of_a_rollout_does_not_block_it() {
         world.step();
         world.spec().template = template("2");
         world.step();
-        world.sets.iter_mut().zip(sizes).for_each(|(set, size)| set.spec.as_mut().unwrap().replicas = Some(size));
+        world.sets.iter_mut().zip(sizes).for_each(|(set, size)| set.spec.replicas = Some(size));
         world.spec().replicas = Some(3);
         world.spec().strategy.as_mut().unwrap().type_ = Some(strategy.into());
         (0..5).for_each(|_| _ = world.step());
-        assert!(world.sets[0].spec.as_ref().unwrap().replicas < Some(sizes[0]), "{strategy}");
+        assert!(world.sets[0].spec.replicas < Some(sizes[0]), "{strategy}");
     }
 }
 
@@ -318,6 +318,6 @@ fn a_stale_status_does_not_justify_scaling_down() {
             });
         }
         world.step();
-        assert_eq!(world.sets[0].spec.as_ref().unwrap().replicas, Some(old_size));
+        assert_eq!(world.sets[0].spec.replicas, Some(old_size));
     }
 }

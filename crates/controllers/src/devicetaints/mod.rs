@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceSlice};
+use api::resource::v1::{ResourceClaim, ResourceSlice};
 use api::resource::v1beta2::DeviceTaintRule;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
@@ -28,6 +28,19 @@ pub use plan::results;
 const SERVICE_ACCOUNT: &str = "device-taint-eviction-controller";
 /// A rule's status is written so often at the most.
 const REPORT: Duration = Duration::from_secs(10);
+
+/// Index of slices and allocated claims.
+const BY_POOL: &str = "pool";
+
+fn pool(slice: &ResourceSlice) -> String {
+    format!("{}/{}", slice.spec.driver, slice.spec.pool.name)
+}
+
+fn pools(claim: &ResourceClaim) -> Vec<String> {
+    let mut pools: Vec<_> = results(claim).iter().map(|result| format!("{}/{}", result.driver, result.pool)).collect();
+    pools.dedup();
+    pools
+}
 
 pub struct DeviceTaintEviction {
     pods: Informer<KnownPod>,
@@ -61,9 +74,9 @@ impl fmt::Display for Key {
 impl DeviceTaintEviction {
     pub fn new(context: &Context, with_rules: bool) -> Self {
         Self {
-            pods: context.informer(),
-            claims: context.informer(),
-            slices: context.informer(),
+            pods: context.informer().index(pods::BY_GROUP, pods::by_group).clone(),
+            claims: context.informer().index(BY_POOL, pools).clone(),
+            slices: context.informer().index(BY_POOL, |slice| vec![pool(slice)]).clone(),
             rules: with_rules.then(|| context.informer()),
             evicted: Mutex::default(),
             doomed: EvictionDeadlines::default(),
@@ -78,7 +91,14 @@ impl DeviceTaintEviction {
 
     /// The pods that use the claim and have not ended.
     fn users(&self, claim: &ResourceClaim) -> Vec<Arc<KnownPod>> {
-        let mut users = self.pods.list_in(claim.metadata.namespace.as_deref().unwrap_or_default());
+        let mut users = Vec::new();
+        for consumer in claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten()) {
+            let key = ObjectKey::new(claim.metadata.namespace.clone().unwrap_or_default(), &consumer.name);
+            match consumer.resource.as_str() {
+                "podgroups" => users.extend(self.pods.by_index(pods::BY_GROUP, &key.to_string())),
+                _ => users.extend(self.pods.get_key(&key)),
+            }
+        }
         users.retain(|pod| pods::is_active(pod) && plan::is_consumer(claim, pod));
         users
     }
@@ -87,7 +107,8 @@ impl DeviceTaintEviction {
         let now = base::clock::now();
         let mut sight = self.doomed.look(key, now);
         let Some(claim) = self.claims.get_key(key) else { return Ok(Next::Done) };
-        let (slices, rules) = (self.slices.list(), self.rules());
+        let slices: Vec<_> = pools(&claim).iter().flat_map(|pool| self.slices.by_index(BY_POOL, pool)).collect();
+        let rules = self.rules();
         let Some(left) = (Tainted { slices: &slices, rules: &rules }).left(&claim, &mut sight, now) else { return Ok(Next::Done) };
         self.doomed.keep(key, sight);
         if !left.is_zero() {
@@ -153,11 +174,8 @@ impl Controller for DeviceTaintEviction {
             let Some(slice) = delta.current() else { return };
             let tainted =
                 slice.spec.devices.iter().flatten().any(|device| device.taints.iter().flatten().any(|taint| taint.effect == NO_EXECUTE));
-            let of_pool =
-                |result: &DeviceRequestAllocationResult| result.driver == slice.spec.driver && result.pool == slice.spec.pool.name;
             if tainted {
-                let concerned = claims.list().into_iter().filter(|claim| results(claim).iter().any(of_pool));
-                concerned.for_each(|claim| on.add(Key::Claim(client::key_of(&*claim))));
+                claims.by_index(BY_POOL, &pool(slice)).into_iter().for_each(|claim| on.add(Key::Claim(client::key_of(&*claim))));
             }
         });
         let Some(rules) = &self.rules else { return };

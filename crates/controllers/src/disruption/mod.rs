@@ -45,7 +45,7 @@ pub struct DisruptionController {
 impl DisruptionController {
     pub fn new(context: &Context) -> Self {
         Self {
-            budgets: context.informer(),
+            budgets: context.informer().index_selectors(selector).clone(),
             pods: context.informer(),
             deployments: context.informer(),
             replica_sets: context.informer(),
@@ -83,12 +83,12 @@ impl DisruptionController {
         if let Some(set) = find(&self.replica_sets, namespace, manager) {
             let deployment = client::controller_of(&set.metadata).and_then(|owner| find(&self.deployments, namespace, owner));
             return match deployment {
-                Some(found) => Some((found.metadata.uid.clone()?, found.spec.as_ref()?.replicas.unwrap_or(1))),
-                None => scale(set.spec.as_ref()?.replicas),
+                Some(found) => Some((found.metadata.uid.clone()?, found.spec.replicas.unwrap_or(1))),
+                None => scale(set.spec.replicas),
             };
         }
         if let Some(set) = find(&self.stateful_sets, namespace, manager) {
-            return scale(set.spec.as_ref()?.replicas);
+            return scale(set.spec.replicas);
         }
         find(&self.replication_controllers, namespace, manager).and_then(|found| scale(found.spec.as_ref()?.replicas))
     }
@@ -112,8 +112,7 @@ impl DisruptionController {
     }
 
     fn selected(&self, key: &ObjectKey, budget: &PodDisruptionBudget) -> Vec<Arc<KnownPod>> {
-        let pods = self.pods.list_in(&key.namespace);
-        pods.into_iter().filter(|pod| selects(budget, pod)).collect()
+        selector(budget).map(|selector| self.pods.select(&key.namespace, &selector)).unwrap_or_default()
     }
 
     async fn count(&self, key: &ObjectKey) -> Result<Next> {
@@ -225,8 +224,7 @@ impl Controller for DisruptionController {
                 evictions.lock().pod_removed(client::key_of(&**pod), client::meta::revision_of(&pod.metadata));
             }
             for pod in [delta.old(), delta.current()].into_iter().flatten() {
-                let budgets = known.list_in(pod.metadata.namespace.as_deref().unwrap_or_default());
-                budgets.iter().filter(|budget| selects(budget, pod)).for_each(|budget| queue.add(Key::Budget(client::key_of(&**budget))));
+                known.selecting(&pod.metadata).iter().for_each(|budget| queue.add(Key::Budget(client::key_of(&**budget))));
             }
             if delta.current().is_some_and(|pod| plan::target_for(pod, base::clock::now()).is_some()) {
                 queue.add(Key::Pod(client::key_of(&**delta.object())));
@@ -252,8 +250,6 @@ impl Controller for DisruptionController {
 }
 
 /// Without a selector a budget has no pods, with an empty one all of its namespace.
-fn selects(budget: &PodDisruptionBudget, pod: &KnownPod) -> bool {
-    let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    let selector = selector.and_then(|selector| Selector::from_label_selector(selector).ok());
-    selector.is_some_and(|selector| selector.matches_opt(pod.metadata.labels.as_ref()))
+fn selector(budget: &PodDisruptionBudget) -> Option<Selector> {
+    Selector::from_label_selector(budget.spec.as_ref()?.selector.as_ref()?).ok()
 }

@@ -131,9 +131,7 @@ impl Controller for EndpointsController {
             return Ok(Next::Done);
         };
         let Some(selector) = services::selector(&service) else { return Ok(Next::Done) };
-        let pods: Vec<_> =
-            self.pods.list_in(&key.namespace).into_iter().filter(|pod| selector.matches_opt(pod.metadata.labels.as_ref())).collect();
-        let pods = built_in::extend(pods, &service, &self.nodes);
+        let pods = built_in::extend(self.pods.select(&key.namespace, &selector), &service, &self.nodes);
         let Some(new) = plan::plan(&service, &pods, current.as_deref()) else { return Ok(Next::by_size(pods.len())) };
         let written = match current {
             None => api.create(&PostParams::default(), &new).await,

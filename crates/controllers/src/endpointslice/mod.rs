@@ -13,6 +13,7 @@ use api::discovery::v1::EndpointSlice;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, PostParams};
+use parking_lot::Mutex;
 
 use self::plan::{MANAGED_BY, MANAGER, SERVICE_NAME, Snapshot};
 use crate::common::{built_in, pods, services};
@@ -33,6 +34,7 @@ pub struct EndpointSliceController {
     client: Client,
     recorder: Recorder,
     written: Expectations,
+    zones: Arc<Mutex<zones::Totals>>,
     max_per_slice: usize,
 }
 
@@ -50,19 +52,18 @@ impl EndpointSliceController {
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "endpoint-slice-controller", ""),
             written: Expectations::default(),
+            zones: Arc::default(),
             max_per_slice,
         }
     }
 
     fn snapshot(&self, key: &ObjectKey, service: Arc<Service>) -> Option<Snapshot> {
         let selector = services::selector(&service).filter(|_| !built_in::is_default_dns(&service))?;
-        let pods: Vec<_> =
-            self.pods.list_in(&key.namespace).into_iter().filter(|pod| selector.matches_opt(pod.metadata.labels.as_ref())).collect();
-        let pods = built_in::extend(pods, &service, &self.nodes);
+        let pods = built_in::extend(self.pods.select(&key.namespace, &selector), &service, &self.nodes);
         let names = pods.iter().filter_map(|pod| pod.node_name());
         let nodes: HashMap<String, Arc<Node>> = names.filter_map(|name| Some((name.to_owned(), self.nodes.get(None, name)?))).collect();
         let slices = self.slices.by_index(BY_SERVICE, &key.to_string());
-        let zones = zones::is_asked_for(&service).then(|| zones::sizes(&self.nodes.list()));
+        let zones = zones::is_asked_for(&service).then(|| self.zones.lock().sizes());
         Some(Snapshot { service, pods, nodes, slices, zones, max_per_slice: self.max_per_slice })
     }
 
@@ -100,20 +101,16 @@ fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 
 /// Puts the Services that select a changed pod on the queue.
 pub fn watch_pods(pods: &Informer<KnownPod>, services: &Informer<Service>, queue: &WorkQueue<ObjectKey>) {
-    let (services, queue) = (services.clone(), queue.clone());
+    let (services, queue) = (services.index_selectors(services::selector).clone(), queue.clone());
     pods.on_change(move |delta| {
         if let (Some(old), Some(new)) = (delta.old(), delta.current())
             && !matters(old, new)
         {
             return;
         }
-        let states: Vec<_> = [delta.old(), delta.current()].into_iter().flatten().collect();
-        let namespace = delta.object().metadata.namespace.as_deref().unwrap_or_default();
-        for service in services.list_in(namespace) {
-            let Some(selector) = services::selector(&service) else { continue };
-            if states.iter().any(|pod| selector.matches_opt(pod.metadata.labels.as_ref())) {
-                queue.add(client::key_of(&*service));
-            }
+        let relabelled = delta.old().filter(|old| old.metadata.labels != delta.object().metadata.labels);
+        for pod in relabelled.into_iter().chain([delta.object()]) {
+            services.selecting(&pod.metadata).iter().for_each(|service| queue.add(client::key_of(&**service)));
         }
     });
 }
@@ -144,11 +141,12 @@ impl Controller for EndpointSliceController {
         });
         watch_pods(&self.pods, &self.services, queue);
         built_in::watch(&self.nodes, &self.services, queue);
-        let (services, queue) = (self.services.clone(), queue.clone());
+        let (services, queue, totals) = (self.services.clone(), queue.clone(), self.zones.clone());
         self.nodes.on_change(move |delta| {
-            let zoned = services.by_index(ZONED, ZONED);
-            if !zoned.is_empty() && delta.old().and_then(|node| zones::share(node)) != delta.current().and_then(|node| zones::share(node)) {
-                zoned.iter().for_each(|service| queue.add(client::key_of(&**service)));
+            let [old, new] = [delta.old(), delta.current()].map(|node| node.and_then(|node| zones::share(node)));
+            if old != new {
+                totals.lock().replace(old, new);
+                services.by_index(ZONED, ZONED).iter().for_each(|service| queue.add(client::key_of(&**service)));
             }
         });
     }

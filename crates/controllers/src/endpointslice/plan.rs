@@ -48,6 +48,11 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
     for family in &families {
         plan_family(snapshot, family, &mut plan);
     }
+    if let Some(time) = services::trigger_time(&snapshot.service, &snapshot.pods) {
+        for slice in plan.create.iter_mut().chain(&mut plan.update) {
+            slice.metadata.annotations.get_or_insert_default().insert(TRIGGER_TIME.into(), time.clone());
+        }
+    }
     plan
 }
 
@@ -221,9 +226,6 @@ fn metadata(snapshot: &Snapshot, existing: Option<&ObjectMeta>) -> ObjectMeta {
         ..ObjectMeta::default()
     });
     metadata.labels = Some(labels);
-    if let Some(time) = services::trigger_time(service, &snapshot.pods) {
-        metadata.annotations.get_or_insert_default().insert(TRIGGER_TIME.into(), time);
-    }
     metadata
 }
 

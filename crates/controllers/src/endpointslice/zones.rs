@@ -2,7 +2,6 @@
 //! (KEP-2433). Pure.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::core::v1::{Node, Service};
 use api::discovery::v1::{Endpoint, EndpointHints, ForZone};
@@ -32,16 +31,33 @@ pub fn share(node: &Node) -> Option<(&str, i64)> {
     (nodes::is_ready(node) && LEFT_OUT.iter().all(|name| label(name).is_none())).then_some(share)
 }
 
-pub fn sizes(nodes: &[Arc<Node>]) -> Sizes {
-    let mut sizes = Sizes::new();
-    for (zone, cpu) in nodes.iter().filter_map(|node| share(node)) {
-        if zone.is_empty() || cpu <= 0 {
-            return Sizes::new();
+/// The sum of all nodes' shares.
+#[derive(Default)]
+pub struct Totals {
+    cpu: BTreeMap<String, i128>,
+    /// Nodes without a zone or without CPU.
+    incomplete: i128,
+}
+
+impl Totals {
+    pub fn replace(&mut self, old: Option<(&str, i64)>, new: Option<(&str, i64)>) {
+        for (share, sign) in [(old, -1), (new, 1)] {
+            match share {
+                None => {}
+                Some(("", _) | (_, ..=0)) => self.incomplete += sign,
+                Some((zone, cpu)) => *self.cpu.entry(zone.to_owned()).or_default() += sign * i128::from(cpu),
+            }
         }
-        let size = sizes.entry(zone.to_owned()).or_default();
-        *size = size.saturating_add(cpu);
+        self.cpu.retain(|_, cpu| *cpu > 0);
     }
-    sizes
+
+    pub fn sizes(&self) -> Sizes {
+        self.cpu
+            .iter()
+            .filter(|_| self.incomplete == 0)
+            .map(|(zone, cpu)| (zone.clone(), i64::try_from(*cpu).unwrap_or(i64::MAX)))
+            .collect()
+    }
 }
 
 /// Tells each ready endpoint whom it serves. The error is why all serve everybody.
@@ -97,5 +113,15 @@ mod tests {
         assert!(served(&even, "aab").unwrap_err().ends_with("overload threshold (3 endpoints, 2 zones)"));
         assert!(served(&even, "a").unwrap_err().starts_with("Insufficient number"));
         assert!(served(&even[..1], "aa").unwrap_err().starts_with("Insufficient Node"));
+    }
+
+    #[test]
+    fn totals_follow_the_nodes() {
+        let mut totals = Totals::default();
+        [("a", 1), ("b", 2), ("", 4)].into_iter().for_each(|share| totals.replace(None, Some(share)));
+        assert!(totals.sizes().is_empty());
+        totals.replace(Some(("", 4)), Some(("a", 4)));
+        totals.replace(Some(("b", 2)), None);
+        assert_eq!(totals.sizes(), [("a".into(), 5)].into());
     }
 }

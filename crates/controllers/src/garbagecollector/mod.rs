@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use base::Tasks;
-use client::{Api, Client, Common, WorkQueue};
+use client::{Api, Client, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
 use serde_json::json;
 
@@ -48,8 +48,8 @@ struct Owners {
 impl GarbageCollector {
     pub fn new(context: &Context) -> Self {
         let client = context.client("generic-garbage-collector");
-        let cached = Common { pods: context.informer(), nodes: context.informer() };
-        Self { monitors: Arc::new(Monitors::new(client.clone(), cached)), client, tasks: context.tasks.clone() }
+
+        Self { monitors: Arc::new(Monitors::new(client.clone(), context.informers.clone())), client, tasks: context.tasks.clone() }
     }
 
     /// The collection of an object; cluster-scoped kinds ignore the namespace.
@@ -236,7 +236,12 @@ impl Controller for GarbageCollector {
             Look::Delete(uid) => self.delete(*uid, &self.monitors.queue()).await?,
             Look::Orphan(uid) => self.orphan(*uid).await?,
         }
-        let is_unobserved = matches!(key, Look::Delete(uid) if self.monitors.node(*uid).is_some_and(|node| node.is_virtual));
-        Ok(if is_unobserved { Next::After(UNOBSERVED_OWNER_PERIOD) } else { Next::Done })
+        let (Look::Delete(uid) | Look::Orphan(uid)) = key;
+        Ok(match self.monitors.node(*uid) {
+            Some(node) if node.is_virtual && matches!(key, Look::Delete(_)) => Next::After(UNOBSERVED_OWNER_PERIOD),
+            // During a foreground deletion, each dependent that goes queues its owner, which checks all the others.
+            Some(node) => Next::by_size(node.dependents.len()),
+            None => Next::Done,
+        })
     }
 }

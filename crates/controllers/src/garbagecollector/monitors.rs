@@ -1,12 +1,17 @@
-//! A metadata watch per deletable resource, feeding the graph; follows what discovery says. Pods and nodes come from the caches of the other controllers.
+//! A metadata watch per deletable resource, feeding the graph; follows what discovery says. Kinds that change often come from the caches of the other controllers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::apps::v1::{Deployment, ReplicaSet};
+use api::coordination::v1::Lease;
+use api::core::v1::{self as core, Endpoints};
+use api::discovery::v1::EndpointSlice;
 use base::Tasks;
+use client::known::KnownPod;
 use client::watch::{Step, follow};
-use client::{Client, Common, Informer, Object, Selection, WorkQueue};
+use client::{Client, Informers, Object, Selection, WorkQueue};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch as channel};
 
@@ -20,7 +25,10 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Monitors {
     client: Client,
-    cached: Common,
+    informers: Informers,
+    /// The kinds that come from `informers`, and their first lists.
+    shared: Mutex<Vec<Arc<Kind>>>,
+    pending: Mutex<Vec<base::Boxed<'static, ()>>>,
     graph: Mutex<Graph>,
     queue: Mutex<WorkQueue<Look>>,
     running: Mutex<HashMap<Arc<Kind>, Monitor>>,
@@ -41,10 +49,12 @@ impl Drop for Monitor {
 }
 
 impl Monitors {
-    pub fn new(client: Client, cached: Common) -> Self {
+    pub fn new(client: Client, informers: Informers) -> Self {
         Self {
             client,
-            cached,
+            informers,
+            shared: Mutex::default(),
+            pending: Mutex::default(),
             graph: Mutex::default(),
             queue: Mutex::default(),
             running: Mutex::default(),
@@ -56,12 +66,19 @@ impl Monitors {
     /// Once, before `run`.
     pub fn set_queue(self: &Arc<Self>, queue: WorkQueue<Look>) {
         *self.queue.lock() = queue;
-        self.read(&self.cached.nodes);
-        self.read(&self.cached.pods);
+        self.read::<core::Node>();
+        self.read::<KnownPod>();
+        self.read::<Lease>();
+        self.read::<Deployment>();
+        self.read::<ReplicaSet>();
+        self.read::<Endpoints>();
+        self.read::<EndpointSlice>();
     }
 
-    fn read<K: Object<DynamicType = ()>>(self: &Arc<Self>, cache: &Informer<K>) {
+    fn read<K: Object<DynamicType = ()>>(self: &Arc<Self>) {
         let (monitors, kind) = (Arc::downgrade(self), self.graph.lock().kind(&K::api_version(&()), &K::kind(&())));
+        let cache = self.informers.of::<K>();
+        self.shared.lock().push(kind.clone());
         cache.on_change(move |delta| {
             let Some(monitors) = monitors.upgrade() else { return };
             let looks = match (delta.old().map(|old| old.meta()), delta.current().map(|new| new.meta())) {
@@ -72,6 +89,7 @@ impl Monitors {
             };
             monitors.look(looks);
         });
+        self.pending.lock().push(Box::pin(async move { cache.synced().await }));
     }
 
     pub fn queue(&self) -> WorkQueue<Look> {
@@ -136,8 +154,9 @@ impl Monitors {
 
     async fn first_sync(&self) {
         let pending: Vec<_> = self.running.lock().values().map(|monitor| monitor.listed.clone()).collect();
+        let shared = std::mem::take(&mut *self.pending.lock());
         let all = async {
-            tokio::join!(self.cached.pods.synced(), self.cached.nodes.synced());
+            futures::future::join_all(shared).await;
             for mut listed in pending {
                 drop(listed.wait_for(|&listed| listed).await);
             }
@@ -153,8 +172,9 @@ impl Monitors {
     fn follow_discovery(self: &Arc<Self>, resources: Vec<Resource>, tasks: &Tasks) {
         let mut running = self.running.lock();
         let kind_of = |resource: &Resource| self.graph.lock().kind(&resource.api.api_version, &resource.api.kind);
-        let wanted: Vec<_> =
+        let mut wanted: Vec<_> =
             resources.iter().filter(|resource| is_monitored(resource)).map(|resource| (kind_of(resource), resource)).collect();
+        wanted.retain(|(kind, _)| !self.shared.lock().contains(kind));
         let gone: Vec<Arc<Kind>> = running.keys().filter(|kind| !wanted.iter().any(|(other, _)| other == *kind)).cloned().collect();
         let mut looks = Vec::new();
         // Before the new watches begin, whose lists must find what they inherit.
@@ -218,6 +238,5 @@ impl Monitors {
 /// Events own nothing and are not owned, and they are many.
 fn is_monitored(resource: &Resource) -> bool {
     let is_event = resource.api.plural == "events" && matches!(resource.api.group.as_str(), "" | "events.k8s.io");
-    let is_cached = resource.api.group.is_empty() && matches!(resource.api.plural.as_str(), "pods" | "nodes");
-    !is_event && !is_cached && resource.can("delete") && resource.can("list") && resource.can("watch")
+    !is_event && resource.can("delete") && resource.can("list") && resource.can("watch")
 }

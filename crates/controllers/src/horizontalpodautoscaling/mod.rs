@@ -6,13 +6,14 @@ mod plan;
 mod replicas;
 mod sources;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::autoscaling::v1::Scale;
 use api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use api::selector::Selector;
 use client::known::KnownPod;
+use client::labels::SelectorIndex;
 use client::{Api, Client, Delta, EventType, Informer, ObjectKey, Recorder, WorkQueue};
 use codec::Codec;
 use futures::future::join_all;
@@ -47,6 +48,7 @@ pub struct HorizontalPodAutoscaling {
     settings: Settings,
     own: Expectations,
     known: Mutex<HashMap<ObjectKey, Known>>,
+    selectors: Mutex<SelectorIndex<ObjectKey>>,
 }
 
 /// What is remembered of an autoscaler from one look to the next.
@@ -67,6 +69,7 @@ impl HorizontalPodAutoscaling {
             settings,
             own: Expectations::default(),
             known: Mutex::default(),
+            selectors: Mutex::default(),
         }
     }
 
@@ -99,8 +102,7 @@ impl HorizontalPodAutoscaling {
         let mut seen =
             Snapshot { hpa, scale, pods: Vec::new(), owners: Vec::new(), answers: Vec::new(), memory: self.remembered(key).memory };
         let (Course::Measure, Ok(selector)) = (plan::course(hpa, scale), plan::selector(scale)) else { return seen };
-        let pods = self.pods.list_in(&key.namespace);
-        seen.pods = pods.into_iter().filter(|pod| selector.matches_opt(pod.metadata.labels.as_ref())).collect();
+        seen.pods = self.pods.select(&key.namespace, &selector);
         let text = selector.to_string();
         seen.owners = self.owners(key, selector, &seen.pods);
         let specs = hpa.spec.metrics.iter().flatten();
@@ -114,13 +116,13 @@ impl HorizontalPodAutoscaling {
 
     /// The autoscalers that have any of these pods. `selector` is that of `key` from now on.
     fn owners(&self, key: &ObjectKey, selector: Selector, pods: &[Arc<KnownPod>]) -> Vec<String> {
-        let mut known = self.known.lock();
+        let (mut known, mut index) = (self.known.lock(), self.selectors.lock());
+        index.insert(key.clone(), &key.namespace, selector.requirements());
         known.entry(key.clone()).or_default().selector = Some(selector);
         let has_any = |selector: &Selector| pods.iter().any(|pod| selector.matches_opt(pod.metadata.labels.as_ref()));
-        let owners = known.iter().filter(|(other, known)| other.namespace == key.namespace && known.selector.as_ref().is_some_and(has_any));
-        let mut owners: Vec<String> = owners.map(|(other, _)| other.to_string()).collect();
-        owners.sort();
-        owners
+        let mut owners: BTreeSet<_> = pods.iter().flat_map(|pod| index.candidates(&key.namespace, pod.metadata.labels.as_ref())).collect();
+        owners.retain(|other| known.get(other).and_then(|known| known.selector.as_ref()).is_some_and(has_any));
+        owners.iter().map(ObjectKey::to_string).collect()
     }
 
     /// Sets the number; the newest scale is taken when another writer was quicker.
@@ -193,6 +195,7 @@ impl Controller for HorizontalPodAutoscaling {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
         let Some(hpa) = self.autoscalers.get_key(key) else {
             self.known.lock().remove(key);
+            self.selectors.lock().remove(key);
             self.own.forget(key);
             return Ok(Next::Done);
         };
@@ -210,7 +213,7 @@ impl Controller for HorizontalPodAutoscaling {
                     Some(Rescale { from, to, why }) => {
                         tracing::info!(autoscaler = %key, from, to, why, "scaling");
                         let outcome = self.rescale(&api, name, scale.clone(), *to).await;
-                        plan::settle(plan, outcome, &hpa, base::clock::now())
+                        plan::settle(plan, outcome, &hpa, &self.settings, base::clock::now())
                     }
                 }
             }

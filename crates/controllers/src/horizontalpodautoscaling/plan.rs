@@ -27,6 +27,12 @@ pub struct Settings {
     pub tolerance: f64,
     pub cpu_initialization: Duration,
     pub readiness_delay: Duration,
+    /// The gate HPAConfigurableTolerance.
+    pub has_own_tolerances: bool,
+    /// The gate HPAGeneration.
+    pub reports_generation: bool,
+    /// Each rescale to a positive size sets ScaledToZero to False, even if it was absent.
+    pub reports_nonzero_scale: bool,
 }
 
 /// What was seen.
@@ -146,10 +152,8 @@ impl Draft {
         condition.message = Some(message.to_owned());
     }
 
-    fn clear_scaled_to_zero(&mut self, hpa: &HorizontalPodAutoscaler) {
-        if is_scaled_to_zero(hpa) {
-            self.condition(SCALED_TO_ZERO, false, "NotScaledToZero", "the HPA controller did not scale the workload to zero");
-        }
+    fn clear_scaled_to_zero(&mut self) {
+        self.condition(SCALED_TO_ZERO, false, "NotScaledToZero", "the HPA controller did not scale the workload to zero");
     }
 
     /// Nothing can be told about the number: it stays.
@@ -178,6 +182,7 @@ pub fn plan(seen: Snapshot<'_>, settings: &Settings, now: Timestamp) -> Plan {
     let hpa = seen.hpa;
     let limits = bounds(hpa, seen.scale);
     let mut draft = Draft::new(hpa, seen.memory.clone(), now);
+    draft.plan.status.observed_generation = settings.reports_generation.then(|| hpa.metadata.generation.unwrap_or(0));
     draft.plan.memory.begin(limits.current, now);
     draft.condition("AbleToScale", true, "SucceededGetScale", "the HPA controller was able to get the target's current scale");
     let (to, why, metrics) = match course(hpa, seen.scale) {
@@ -200,9 +205,9 @@ pub fn plan(seen: Snapshot<'_>, settings: &Settings, now: Timestamp) -> Plan {
         },
     };
     draft.plan.status.desired_replicas = to;
-    if limits.current > 0 && to > 0 {
-        draft.clear_scaled_to_zero(hpa);
-    } else if limits.current > 0 && !is_scaled_to_zero(hpa) {
+    if limits.current > 0 && to > 0 && is_scaled_to_zero(hpa) {
+        draft.clear_scaled_to_zero();
+    } else if limits.current > 0 && to == 0 && !is_scaled_to_zero(hpa) {
         // The condition is stored first: if that write failed after the rescale, the target would never be scaled up again.
         draft.condition(SCALED_TO_ZERO, true, "ScaledToZero", "the HPA controller scaled the workload to zero");
         return draft.stay(limits.current, metrics);
@@ -282,7 +287,7 @@ fn measure(draft: &mut Draft, seen: &Snapshot<'_>, settings: &Settings) -> Resul
 }
 
 fn tolerances(hpa: &HorizontalPodAutoscaler, settings: &Settings) -> Tolerances {
-    let behavior = hpa.spec.behavior.as_ref();
+    let behavior = hpa.spec.behavior.as_ref().filter(|_| settings.has_own_tolerances);
     let own = |rules: Option<&api::autoscaling::v2::HPAScalingRules>| {
         let text = rules.and_then(|rules| rules.tolerance.as_ref());
         text.and_then(|text| api::quantity::parse(&text.0).ok()).map_or(settings.tolerance, |amount| amount.as_f64())
@@ -307,7 +312,7 @@ fn rule(draft: &mut Draft, hpa: &HorizontalPodAutoscaler, wanted: i32, limits: B
 }
 
 /// The plan after its rescale was tried.
-pub fn settle(mut plan: Plan, outcome: Result<(), String>, old: &HorizontalPodAutoscaler, now: Timestamp) -> Plan {
+pub fn settle(mut plan: Plan, outcome: Result<(), String>, old: &HorizontalPodAutoscaler, settings: &Settings, now: Timestamp) -> Plan {
     let Some(rescale) = plan.rescale.take() else { return plan };
     let Rescale { from, to, why } = rescale;
     let mut draft = Draft { plan, now };
@@ -317,8 +322,8 @@ pub fn settle(mut plan: Plan, outcome: Result<(), String>, old: &HorizontalPodAu
             draft.condition("AbleToScale", true, "SucceededRescale", &message);
             let text = format!("New size: {to}; reason: {why}");
             draft.plan.notes.push(Note { kind: EventType::Normal, reason: "SuccessfulRescale", text });
-            if to > 0 {
-                draft.clear_scaled_to_zero(old);
+            if to > 0 && (settings.reports_nonzero_scale || is_scaled_to_zero(old)) {
+                draft.clear_scaled_to_zero();
             }
             draft.plan.memory.scaled(from, to, now);
             draft.plan.status.last_scale_time = Some(in_seconds(now));

@@ -3,13 +3,15 @@
 
 use api::batch::v1::{Job, JobSpec};
 use api::meta::v1::{ObjectMeta, OwnerReference};
-use api::scheduling::v1alpha2::{
-    GangSchedulingPolicy, PodGroup, PodGroupSchedulingPolicy, PodGroupSpec, PodGroupTemplate, PodGroupTemplateReference,
-    TypedLocalObjectReference, Workload, WorkloadPodGroupTemplateReference, WorkloadSpec,
+use api::release::Release;
+use api::scheduling::v1beta1::{
+    PodGroup, PodGroupSpec, PodGroupTemplate, TypedLocalObjectReference, Workload, WorkloadReference, WorkloadSpec,
 };
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder};
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
+use serde_json::json;
 
+use crate::changes;
 use crate::common::template::short;
 use crate::context::Context;
 use crate::frame::Result;
@@ -18,7 +20,11 @@ use crate::frame::Result;
 const MAX_NAME: usize = 220;
 const MAX_TEMPLATE: usize = 57;
 
+/// Indexes Workloads by the name of their Job, and PodGroups by that of their Workload, both as `NAMESPACE/NAME`.
+const BY_PARENT: &str = "parent";
+
 pub struct Groups {
+    release: Release,
     workloads: Informer<Workload>,
     groups: Informer<PodGroup>,
     client: Client,
@@ -27,10 +33,29 @@ pub struct Groups {
 
 /// Whether all pods are needed at once: one for each index, all at the same time. Who names a group in the template looks after it.
 fn is_gang(spec: &JobSpec) -> bool {
-    let has_group = spec.template.spec.as_ref().is_some_and(|spec| spec.scheduling_group.is_some());
     spec.completion_mode.as_deref() == Some("Indexed")
         && spec.parallelism.is_some_and(|parallelism| parallelism > 1 && spec.completions == Some(parallelism))
-        && !has_group
+        && !has_own_group(spec)
+}
+
+/// The group that the Job asks for, still without a name.
+fn wanted(spec: &JobSpec, release: Release) -> Option<PodGroupTemplate> {
+    let mut template = if release.includes(changes::JOB_SCHEDULING_FIELD) {
+        json!(spec.scheduling.as_ref().filter(|_| !has_own_group(spec))?)
+    } else {
+        is_gang(spec).then(|| json!({"schedulingPolicy": {"gang": {}}}))?
+    };
+    let policy = &mut template["schedulingPolicy"];
+    match policy.get_mut("gang") {
+        Some(gang) if gang["minCount"].is_null() => gang["minCount"] = spec.parallelism.unwrap_or(1).max(1).into(),
+        Some(_) => {}
+        None => *policy = json!({"basic": {}}),
+    }
+    serde_json::from_value(template).ok()
+}
+
+fn has_own_group(spec: &JobSpec) -> bool {
+    spec.template.spec.as_ref().is_some_and(|spec| spec.scheduling_group.is_some())
 }
 
 /// Jobs that ran before the feature was switched on stay as they are.
@@ -46,13 +71,12 @@ fn cut(name: &str, length: usize) -> &str {
     name.get(..length).unwrap_or(name).trim_end_matches(['.', '-'])
 }
 
-fn workload(job: &Job, parallelism: i32) -> Workload {
+fn workload(job: &Job, wanted: PodGroupTemplate) -> Workload {
     let (name, uid) = (job.metadata.name.as_deref().unwrap_or_default(), job.metadata.uid.as_deref().unwrap_or_default());
     let template = PodGroupTemplate {
         // A label, where the name may have dots.
         name: format!("{}-pgt-0", cut(name, MAX_TEMPLATE).replace('.', "-")),
-        scheduling_policy: PodGroupSchedulingPolicy { gang: Some(GangSchedulingPolicy { min_count: parallelism }), basic: None },
-        ..PodGroupTemplate::default()
+        ..wanted
     };
     Workload {
         metadata: ObjectMeta {
@@ -63,17 +87,18 @@ fn workload(job: &Job, parallelism: i32) -> Workload {
         },
         spec: WorkloadSpec {
             controller_ref: Some(TypedLocalObjectReference { api_group: Some("batch".into()), kind: "Job".into(), name: name.to_owned() }),
-            pod_group_templates: vec![template],
+            pod_group_templates: Some(vec![template]),
+            composite_pod_group_templates: None,
         },
     }
 }
 
 /// The group that the template describes.
-fn pod_group(job: &Job, workload: &Workload, template: &PodGroupTemplate) -> PodGroup {
+fn pod_group(job: &Job, workload: &Workload, template: &PodGroupTemplate, release: Release) -> PodGroup {
     let of = workload.metadata.name.clone().unwrap_or_default();
     let hash = short(format!("{of}{}", template.name).as_bytes());
     let by_workload = OwnerReference {
-        api_version: "scheduling.k8s.io/v1alpha2".into(),
+        api_version: api::versions::api_version::<Workload>(release).unwrap_or_default().into(),
         kind: "Workload".into(),
         name: of.clone(),
         uid: workload.metadata.uid.clone().unwrap_or_default(),
@@ -87,35 +112,38 @@ fn pod_group(job: &Job, workload: &Workload, template: &PodGroupTemplate) -> Pod
             ..ObjectMeta::default()
         },
         spec: PodGroupSpec {
-            pod_group_template_ref: Some(PodGroupTemplateReference {
-                workload: Some(WorkloadPodGroupTemplateReference { workload_name: of, pod_group_template_name: template.name.clone() }),
-            }),
+            workload_ref: Some(WorkloadReference { workload_name: of, template_name: template.name.clone() }),
             scheduling_policy: template.scheduling_policy.clone(),
             scheduling_constraints: template.scheduling_constraints.clone(),
             disruption_mode: template.disruption_mode.clone(),
             priority_class_name: template.priority_class_name.clone(),
-            priority: None,
             resource_claims: template.resource_claims.clone(),
+            ..PodGroupSpec::default()
         },
         status: None,
     }
 }
 
-fn is_of(workload: &Workload, job: &str) -> bool {
-    let of = workload.spec.controller_ref.as_ref();
-    of.is_some_and(|of| of.api_group.as_deref() == Some("batch") && of.kind == "Job" && of.name == job)
+fn job_of(workload: &Workload) -> Vec<String> {
+    let job = workload.spec.controller_ref.iter().filter(|of| of.api_group.as_deref() == Some("batch") && of.kind == "Job");
+    job.map(|job| format!("{}/{}", workload.metadata.namespace.as_deref().unwrap_or_default(), job.name)).collect()
 }
 
-fn is_made_of(group: &PodGroup, workload: &Workload) -> bool {
-    let of = group.spec.pod_group_template_ref.as_ref().and_then(|template| template.workload.as_ref());
-    of.is_some_and(|of| Some(&of.workload_name) == workload.metadata.name.as_ref())
+fn workload_of(group: &PodGroup) -> Vec<String> {
+    group
+        .spec
+        .workload_ref
+        .iter()
+        .map(|of| format!("{}/{}", group.metadata.namespace.as_deref().unwrap_or_default(), of.workload_name))
+        .collect()
 }
 
 impl Groups {
     pub fn new(context: &Context, service_account: &str) -> Self {
         Self {
-            workloads: context.informer(),
-            groups: context.informer(),
+            release: context.features.release(),
+            workloads: context.informer().index(BY_PARENT, job_of).clone(),
+            groups: context.informer().index(BY_PARENT, workload_of).clone(),
             client: context.client(service_account),
             recorder: context.recorder(service_account),
         }
@@ -127,35 +155,42 @@ impl Groups {
 
     /// The name of the group that the Job's next pods belong to, if they belong together.
     pub async fn of(&self, key: &ObjectKey, job: &Job, spec: &JobSpec, has_pods: bool) -> Result<Option<String>> {
-        if !is_gang(spec) {
-            return Ok(None);
-        }
+        let Some(wanted) = wanted(spec, self.release) else { return Ok(None) };
         let uid = job.metadata.uid.as_deref().unwrap_or_default();
-        let workloads: Vec<_> = self.workloads.list_in(&key.namespace).into_iter().filter(|workload| is_of(workload, &key.name)).collect();
+        let workloads = self.workloads.by_index(BY_PARENT, &key.to_string());
         let workload = match &workloads[..] {
-            [] if has_pods || !is_new(job) => return Ok(None),
-            [] => self.make_workload(key, job, spec.parallelism.unwrap_or(1)).await?,
+            [] if has_pods || spec.scheduling.is_none() && !is_new(job) => return Ok(None),
+            [] => self.make_workload(key, job, wanted.clone()).await?,
             [one] if client::is_controlled_by(&one.metadata, uid) => Workload::clone(one),
             // Somebody else says how these pods are to be placed.
             _ => return Ok(None),
         };
-        let [template] = &workload.spec.pod_group_templates[..] else { return Ok(None) };
-        let groups: Vec<_> = self.groups.list_in(&key.namespace).into_iter().filter(|group| is_made_of(group, &workload)).collect();
+        let Some([template]) = workload.spec.pod_group_templates.as_deref() else { return Ok(None) };
+        let groups = self.groups.by_index(BY_PARENT, &client::key_of(&workload).to_string());
         match &groups[..] {
             [] => {
                 let api = Api::<PodGroup>::namespaced(self.client.clone(), &key.namespace);
-                let made = api.create(&PostParams::default(), &pod_group(job, &workload, template)).await?;
+                let made = api.create(&PostParams::default(), &pod_group(job, &workload, template, self.release)).await?;
                 self.groups.seen(client::meta::revision_of(&made.metadata)).await;
                 Ok(made.metadata.name)
             }
-            [one] if client::is_controlled_by(&one.metadata, uid) => Ok(one.metadata.name.clone()),
+            [one] if client::is_controlled_by(&one.metadata, uid) => {
+                if spec.scheduling.is_some() && one.spec.scheduling_policy.gang != wanted.scheduling_policy.gang {
+                    let patch = Patch::Merge(json!({"spec": {"schedulingPolicy": wanted.scheduling_policy}}));
+                    let api = Api::<PodGroup>::namespaced(self.client.clone(), &key.namespace);
+                    if let Err(error) = api.patch(&client::key_of(&**one).name, &PatchParams::default(), &patch).await {
+                        tracing::warn!(job = %key, %error, "cannot update the PodGroup's minCount; retrying at the next sync");
+                    }
+                }
+                Ok(one.metadata.name.clone())
+            }
             _ => Ok(None),
         }
     }
 
-    async fn make_workload(&self, key: &ObjectKey, job: &Job, parallelism: i32) -> Result<Workload> {
+    async fn make_workload(&self, key: &ObjectKey, job: &Job, wanted: PodGroupTemplate) -> Result<Workload> {
         let api = Api::<Workload>::namespaced(self.client.clone(), &key.namespace);
-        let made = api.create(&PostParams::default(), &workload(job, parallelism)).await?;
+        let made = api.create(&PostParams::default(), &workload(job, wanted)).await?;
         // The next look must find it: with pods but without a Workload the Job would count as an old one.
         self.workloads.seen(client::meta::revision_of(&made.metadata)).await;
         let note = format!("Created Workload {} for Job {}", made.metadata.name.as_deref().unwrap_or_default(), key.name);
@@ -192,12 +227,14 @@ mod tests {
                 serde_json::from_value(json!({"metadata": {"name": name, "namespace": "n", "uid": "u"}, "spec": {"template": {}}}))
                     .unwrap();
             assert!(is_new(&job));
-            let workload = workload(&job, 4);
-            assert!(is_of(&workload, name));
-            let template = &workload.spec.pod_group_templates[0];
+            let spec = serde_json::from_value(json!({"parallelism": 4, "scheduling": {"schedulingPolicy": {"gang": {}}}})).unwrap();
+            assert_eq!(wanted(&spec, Release::of(36)), None);
+            let workload = workload(&job, wanted(&spec, Release::of(37)).unwrap());
+            assert_eq!(job_of(&workload), [format!("n/{name}")]);
+            let template = &workload.spec.pod_group_templates.as_ref().unwrap()[0];
             assert_eq!(api::names::dns_label(&template.name), Vec::<String>::new());
-            let group = pod_group(&job, &workload, template);
-            assert!(is_made_of(&group, &workload) && client::is_controlled_by(&group.metadata, "u"));
+            let group = pod_group(&job, &workload, template, Release::of(37));
+            assert!(workload_of(&group) == [client::key_of(&workload).to_string()] && client::is_controlled_by(&group.metadata, "u"));
             assert_eq!(group.spec.scheduling_policy.gang.as_ref().map(|gang| gang.min_count), Some(4));
             for name in [workload.metadata.name, group.metadata.name] {
                 assert_eq!(api::names::dns_subdomain(&name.unwrap()), Vec::<String>::new());

@@ -12,6 +12,7 @@ mod tracking;
 mod view;
 
 use api::core::v1::Pod;
+use api::features::{Features, Gate};
 use client::known::KnownPod;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -67,6 +68,7 @@ pub struct JobController {
     client: Client,
     recorder: Recorder,
     metrics: Metrics,
+    features: Features,
     /// Writes to pods, and to the job's own status.
     written: Expectations,
     own: Expectations,
@@ -82,11 +84,12 @@ impl JobController {
         pods.index(BY_CONTROLLER, by_controller);
         Self {
             groups: with_groups.then(|| Groups::new(context, SERVICE_ACCOUNT)),
-            jobs: context.informer::<Job>(),
+            jobs: context.informer::<Job>().index_selectors(selector).clone(),
             pods,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
             metrics: context.metrics.clone(),
+            features: context.features.clone(),
             written: Expectations::default(),
             own: Expectations::default(),
             backoffs: Mutex::default(),
@@ -129,12 +132,17 @@ impl JobController {
         let plan = plan::plan(&view, now);
         *action = metrics::action(&plan);
         let group = match &self.groups {
-            Some(groups) if !plan.create.is_empty() => groups.of(key, &job, spec, !pods.is_empty()).await?,
+            Some(groups) if !plan.create.is_empty() || spec.scheduling.is_some() && !pods.is_empty() => {
+                groups.of(key, &job, spec, !pods.is_empty()).await?
+            }
             _ => None,
         };
         let (managed, failure) = self.manage(key, &job, spec, &plan, group.as_deref()).await;
 
-        let tracking = tracking::track(&view, &plan, &managed, now);
+        let mut tracking = tracking::track(&view, &plan, &managed, now);
+        if view.is_suspended() && !self.features.has(Gate::MutableSchedulingDirectivesForSuspendedJobs) {
+            tracking.status.start_time = job.status.as_ref().and_then(|status| status.start_time.clone());
+        }
         let job = self.write_status(key, &job, &tracking.status).await?;
         self.backoffs.lock().insert(key.clone(), view.backoff);
         self.tell(&job, &tracking.events);
@@ -144,7 +152,7 @@ impl JobController {
         self.tell(&job, &events);
         match failure.or(stuck) {
             Some(error) => Err(error.into()),
-            None => Ok(plan.wait.into()),
+            None => Ok(plan.wait.map_or(Next::by_size(pods.len()), Next::After)),
         }
     }
 
@@ -152,7 +160,7 @@ impl JobController {
     async fn claim(&self, key: &ObjectKey, job: &Job, selector: &Selector) -> Result<Vec<Arc<KnownPod>>> {
         let owner = client::owner_reference(job);
         let mut claimed = Vec::new();
-        for pod in children::candidates(&self.pods, &owner.uid, &key.namespace) {
+        for pod in children::candidates(&self.pods, &owner.uid, &key.namespace, selector) {
             let uid = pod.metadata.uid.as_deref().unwrap_or_default();
             match owners::claim(&job.metadata, selector, &pod.metadata) {
                 Claim::Ignore => {}
@@ -369,8 +377,7 @@ fn wake(queue: &WorkQueue<Key>, jobs: &Informer<Job>, pod: &KnownPod) {
             job.is_some_and(|job| !is_finished(&job))
         }
         None => {
-            let adopts = |job: &Arc<Job>| selector(job).is_some_and(|selector| selector.matches_opt(pod.metadata.labels.as_ref()));
-            let adopting = jobs.list_in(namespace).into_iter().filter(|job| !is_finished(job) && adopts(job));
+            let adopting = jobs.selecting(&pod.metadata).into_iter().filter(|job| !is_finished(job));
             adopting.for_each(|job| queue.add(Key::Job(client::key_of(&*job))));
             false
         }

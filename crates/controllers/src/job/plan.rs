@@ -114,7 +114,10 @@ pub fn retry_within(job: Option<&Job>, now: Timestamp) -> Duration {
 /// What is left of `activeDeadlineSeconds`.
 fn deadline(job: &Job, now: Timestamp) -> Option<Duration> {
     let allowed = job.spec.as_ref().filter(|spec| spec.suspend != Some(true))?.active_deadline_seconds?;
-    let start = job.status.as_ref().and_then(|status| status.start_time.as_ref()).map_or(now, |time| time.0);
+    // A Job that is being resumed may still have the start time of its previous run.
+    let mut conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let is_resuming = conditions.any(|condition| condition.type_ == "Suspended" && condition.status == "True");
+    let start = job.status.as_ref().filter(|_| !is_resuming).and_then(|status| status.start_time.as_ref()).map_or(now, |time| time.0);
     let passed = Duration::try_from(now.duration_since(start)).unwrap_or_default();
     Some(Duration::from_secs(u64::try_from(allowed).unwrap_or(0)).saturating_sub(passed))
 }
@@ -161,7 +164,7 @@ fn manage(view: &View, now: Timestamp) -> Plan {
 /// At least so many pods; of an Indexed job also those without a valid index and all but one of each index.
 fn surplus(view: &View, at_least: usize, now: Timestamp) -> Vec<Arc<KnownPod>> {
     let mut candidates = view.active.clone();
-    pods::sort_for_deletion(&mut candidates, |_| 0, now);
+    pods::sort_for_deletion(&mut candidates, pods::deletion_cost, |_| 0, now);
     if view.indexed.is_none() {
         candidates.truncate(at_least);
         return candidates;

@@ -5,25 +5,30 @@ mod plan;
 use std::time::Duration;
 
 use api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
+use api::meta::v1::ObjectMeta;
 use client::known::KnownPod;
 use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use kube::api::{DeleteParams, ListParams, PostParams};
 
 use self::plan::Round;
-use crate::common::discovery::{self, Resource};
+use crate::common::discovery::{self, Metadata, Resource};
+use crate::common::{batch, pods};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result, text};
 
 const FINALIZER: &str = "kubernetes";
+/// Larger collections are deleted object by object, so that no request is large or times out.
+const PAGE: u32 = 500;
 
 pub struct NamespaceController {
     namespaces: Informer<Namespace>,
+    pods: Informer<KnownPod>,
     client: Client,
 }
 
 impl NamespaceController {
     pub fn new(context: &Context) -> Self {
-        Self { namespaces: context.informer(), client: context.client("namespace-controller") }
+        Self { namespaces: context.informer(), pods: context.informer(), client: context.client("namespace-controller") }
     }
 
     async fn round(&self, namespace: &str) -> Result<Round> {
@@ -55,37 +60,38 @@ impl NamespaceController {
 
     async fn delete_all(&self, resource: &Resource, namespace: &str, round: &mut Round) -> Result<(), kube::Error> {
         let api = resource.in_namespace(&self.client, namespace);
-        let listed = api.list(&ListParams::default()).await?.items;
-        if listed.is_empty() {
-            return Ok(());
+        let mut note = |left: &ObjectMeta| {
+            *round.remaining.entry(format!("{}.{}", resource.api.plural, resource.api.group)).or_default() += 1;
+            left.finalizers.iter().flatten().for_each(|finalizer| *round.finalizers.entry(finalizer.clone()).or_default() += 1);
+        };
+        let mut cached = if is_pods(resource) { self.pods.list_in(namespace) } else { Vec::new() };
+        round.grace_seconds = cached.iter().filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds).max().unwrap_or(0);
+        // Pods take many rounds to terminate. The cache serves those; only the API can say that none is left.
+        if cached.len() > PAGE as usize {
+            cached.iter().for_each(|pod| note(&pod.metadata));
+            // Deleting a finished pod again ends its grace period.
+            cached.retain(|pod| {
+                needs_delete(&pod.metadata) || pods::is_finished(pod) && pod.metadata.deletion_grace_period_seconds > Some(0)
+            });
+            // The pods of one owner go together, so that it syncs once for all of them.
+            let mut names: Vec<_> = cached.into_iter().map(|pod| pod.name_any()).collect();
+            names.sort_unstable();
+            return delete_each(&api, &names).await;
         }
-        let background = DeleteParams::background();
-        if resource.can("deletecollection") {
-            api.delete_collection(&background, &ListParams::default()).await?;
-        } else {
-            for object in listed.iter().filter(|object| object.metadata.deletion_timestamp.is_none()) {
-                match api.delete(&object.name_any(), &background).await {
-                    Err(kube::Error::Api(status)) if status.is_not_found() => {}
-                    Err(error) => return Err(error),
-                    Ok(_) => {}
-                }
-            }
+        let first = ListParams::default().limit(PAGE);
+        let mut page = api.list(&first).await?;
+        if !page.items.is_empty() && page.metadata.continue_.as_deref().is_none_or(str::is_empty) && resource.can("deletecollection") {
+            api.delete_collection(&DeleteParams::background(), &ListParams::default()).await?;
+            page = api.list(&first).await?;
         }
-        let left = api.list(&ListParams::default()).await?.items;
-        if left.is_empty() {
-            return Ok(());
+        // All pages come first: the deletions would make the continue token expire.
+        let mut names = Vec::new();
+        loop {
+            page.items.iter().for_each(|object| note(&object.metadata));
+            names.extend(page.items.iter().filter(|object| needs_delete(&object.metadata)).map(ResourceExt::name_any));
+            let Some(token) = page.metadata.continue_.filter(|token| !token.is_empty()) else { return delete_each(&api, &names).await };
+            page = api.list(&first.clone().continue_token(&token)).await?;
         }
-        let name = format!("{}.{}", resource.api.plural, resource.api.group);
-        round.remaining.insert(name, left.len());
-        for finalizer in left.iter().flat_map(|object| object.metadata.finalizers.iter().flatten()) {
-            *round.finalizers.entry(finalizer.clone()).or_default() += 1;
-        }
-        if is_pods(resource) {
-            let pods = Api::<KnownPod>::namespaced(self.client.clone(), namespace).list(&ListParams::default()).await?;
-            let grace = pods.items.iter().filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds);
-            round.grace_seconds = grace.max().unwrap_or(0);
-        }
-        Ok(())
     }
 
     /// Writes phase and conditions if they changed, and returns the namespace as it is then.
@@ -123,8 +129,19 @@ impl Controller for NamespaceController {
 
     fn watch(&self, queue: &WorkQueue<String>) {
         let queue = queue.clone();
+        let (emptied, namespaces, pods) = (queue.clone(), self.namespaces.clone(), self.pods.clone());
+        self.pods.on_change(move |delta| {
+            let name = delta.object().metadata.namespace.as_deref().unwrap_or_default();
+            let is_terminating = || namespaces.get(None, name).is_some_and(|namespace| namespace.metadata.deletion_timestamp.is_some());
+            if delta.current().is_none() && is_terminating() && pods.len_in(name) == 0 {
+                emptied.add(name.to_owned());
+            }
+        });
         self.namespaces.on_change(move |delta| {
-            if delta.current().is_some_and(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
+            // Each round writes the remaining counts to the status, which must not start the next one at once.
+            let [old, new] =
+                [delta.old(), delta.current()].map(|state| state.map(|state| (&state.metadata.deletion_timestamp, &state.spec)));
+            if old != new && new.is_some_and(|(deleted, _)| deleted.is_some()) {
                 queue.add(delta.object().name_any());
             }
         });
@@ -173,6 +190,16 @@ impl Controller for NamespaceController {
             other => other,
         }
     }
+}
+
+/// A background deletion also removes the garbage collector's finalizers from an object that is already terminating.
+fn needs_delete(meta: &ObjectMeta) -> bool {
+    meta.deletion_timestamp.is_none() || meta.finalizers.iter().flatten().any(|name| name == "orphan" || name == "foregroundDeletion")
+}
+
+async fn delete_each(api: &Api<Metadata>, names: &[String]) -> Result<(), kube::Error> {
+    let delete = async |index: usize| client::api::found(api.delete(&names[index], &DeleteParams::background()).await).map(drop);
+    batch::paced(names.len(), delete).await.into_iter().collect()
 }
 
 fn is_held_by_others(namespace: &Namespace) -> bool {

@@ -103,10 +103,9 @@ impl NodeIpam {
 
     /// Marks the ranges of all known nodes before the first one is given out.
     fn start(&self) {
-        let nodes = self.nodes.list();
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.started, true) {
-            let strangers: Vec<RangeError> = nodes.iter().filter_map(|node| state.occupy(node).err()).collect();
+            let strangers: Vec<RangeError> = self.nodes.list().iter().filter_map(|node| state.occupy(node).err()).collect();
             if let Some(first) = strangers.first() {
                 tracing::warn!(nodes = strangers.len(), %first, "some nodes have pod CIDRs outside the cluster CIDR");
             }
@@ -158,7 +157,10 @@ impl Controller for NodeIpam {
             }
         };
         let patch = json!({"spec": {"podCIDR": given.first(), "podCIDRs": given}});
-        match Api::<Node>::all(self.client.clone()).patch(key, &PatchParams::default(), &Patch::Strategic(patch)).await.map_err(Error::from)
+        match Api::<Node>::all(self.client.clone())
+            .patch_briefly(key, &PatchParams::default(), &Patch::Strategic(patch))
+            .await
+            .map_err(Error::from)
         {
             Ok(_) => Ok(Next::Done),
             Err(error) if error.is_not_found() => {

@@ -12,11 +12,13 @@ pub struct Ranges {
     /// How many hold each of them: ranges of another size may share one, and it is free when the last is gone.
     holders: Vec<u16>,
     next: usize,
+    /// Saves a search of all ranges for each node that waits.
+    is_full: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
-    #[error("the mask of node ranges, /{node_mask}, must be longer than that of {cluster} by 0 to 16 bits")]
+    #[error("the mask of node ranges, /{node_mask}, must be longer than that of {cluster} by at most 24 bits (16 for IPv6)")]
     Mask { cluster: IpNet, node_mask: u8 },
     #[error("{range} is not a node CIDR within {cluster}")]
     Outside { range: String, cluster: IpNet },
@@ -27,9 +29,10 @@ pub enum RangeError {
 impl Ranges {
     pub fn new(cluster: IpNet, node_mask: u8) -> Result<Self, RangeError> {
         let cluster = cluster.trunc();
-        let bits = node_mask.checked_sub(cluster.prefix_len()).filter(|&bits| bits <= 16 && node_mask <= cluster.max_prefix_len());
+        let most = if cluster.addr().is_ipv4() { 24 } else { 16 };
+        let bits = node_mask.checked_sub(cluster.prefix_len()).filter(|&bits| bits <= most && node_mask <= cluster.max_prefix_len());
         let bits = bits.ok_or(RangeError::Mask { cluster, node_mask })?;
-        Ok(Self { cluster, node_mask, holders: vec![0; 1 << bits], next: 0 })
+        Ok(Self { cluster, node_mask, holders: vec![0; 1 << bits], next: 0, is_full: false })
     }
 
     /// Keeps what the ranges of Services touch from all nodes, for good.
@@ -42,8 +45,12 @@ impl Ranges {
 
     /// Takes the next free range, going round.
     pub fn allocate(&mut self) -> Result<IpNet, RangeError> {
+        if self.is_full {
+            return Err(RangeError::Full(self.cluster));
+        }
         let count = self.holders.len();
         let free = (0..count).map(|offset| (self.next + offset) % count).find(|&index| self.holders[index] == 0);
+        self.is_full = free.is_none();
         let index = free.ok_or(RangeError::Full(self.cluster))?;
         self.holders[index] = 1;
         self.next = (index + 1) % count;
@@ -56,6 +63,7 @@ impl Ranges {
     }
 
     pub fn release(&mut self, range: &str) -> Result<(), RangeError> {
+        self.is_full = false;
         self.count(range, -1)
     }
 
@@ -117,7 +125,8 @@ mod tests {
         assert_eq!(six.allocate().map(|range| range.to_string()), Ok("fd00:1::/64".into()));
         assert_eq!(six.allocate().map(|range| range.to_string()), Ok("fd00:1:0:1::/64".into()));
         assert!(Ranges::new("10.0.0.0/24".parse().expect("a range"), 16).is_err());
-        assert!(Ranges::new("10.0.0.0/4".parse().expect("a range"), 24).is_err());
+        assert!(Ranges::new("10.0.0.0/4".parse().expect("a range"), 24).is_ok());
+        assert!(Ranges::new("fd00::/47".parse().expect("a range"), 64).is_err());
         let mut four = ranges("10.244.0.0/16", 24);
         for wrong in ["10.245.0.0/24", "fd00::/24", "x"] {
             assert!(four.occupy(wrong).is_err(), "{wrong}");

@@ -1,5 +1,6 @@
 //! Watches over nodes: silence makes them NotReady, conditions become taints, pods of dead nodes are marked and, as zones allow, evicted by taints.
 
+mod heartbeats;
 mod plan;
 
 use std::collections::HashMap;
@@ -7,7 +8,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::coordination::v1::Lease;
 use api::core::v1::{Node, NodeStatus};
 use api::meta::v1::Time;
 use client::known::KnownPod;
@@ -18,8 +18,10 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
+use self::heartbeats::Heartbeats;
 pub use self::plan::Rates;
 use self::plan::{Emptying, ZoneState};
+use crate::common::batch;
 use crate::common::nodes;
 use crate::common::pods;
 use crate::common::taints::{NOT_READY, UNREACHABLE};
@@ -29,6 +31,8 @@ use crate::metrics::Metrics;
 use crate::tainteviction::{BY_NODE, by_node};
 
 const SERVICE_ACCOUNT: &str = "node-controller";
+/// Index of the ready nodes that count for disruptions, under the empty value.
+const READY: &str = "ready";
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -56,93 +60,57 @@ impl fmt::Display for Key {
 
 pub struct NodeLifecycle {
     nodes: Informer<Node>,
-    leases: Informer<Lease>,
+
     pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
     metrics: Metrics,
     settings: Settings,
-    /// The last sign of life of each node by this process's own clock, and what it was.
-    heartbeats: Mutex<HashMap<String, (Heartbeat, Instant)>>,
+    heartbeats: Heartbeats,
     zones: Mutex<HashMap<String, TokenBucket>>,
     started: Instant,
-}
-
-/// Whatever a kubelet renews.
-#[derive(Clone, Debug, Default, PartialEq)]
-struct Heartbeat {
-    uid: Option<String>,
-    renewed: Option<jiff::Timestamp>,
-    reported: Option<Time>,
 }
 
 impl NodeLifecycle {
     pub fn new(context: &Context, settings: Settings) -> Self {
         let pods = context.informer::<KnownPod>();
         pods.index(BY_NODE, by_node);
+        let nodes = context.informer::<Node>();
+        nodes.index(READY, |node| Vec::from_iter((counts_for_disruptions(node) && nodes::is_ready(node)).then(String::new)));
         Self {
-            nodes: context.informer(),
-            leases: context.informer(),
+            nodes,
+
             pods,
             client: context.client(SERVICE_ACCOUNT),
             recorder: context.recorder(SERVICE_ACCOUNT),
             metrics: context.metrics.clone(),
+            heartbeats: Heartbeats::new(context, settings.clone()),
             settings,
-            heartbeats: Mutex::default(),
             zones: Mutex::default(),
             started: base::clock::monotonic(),
         }
     }
 
-    /// Nodes that have been silent for too long.
-    fn silent(&self, nodes: &[Arc<Node>]) -> Vec<Arc<Node>> {
-        let now = base::clock::monotonic();
-        let mut known = self.heartbeats.lock();
-        let mut seen = HashMap::with_capacity(nodes.len());
-        let mut silent = Vec::new();
-        for node in nodes {
-            let name = node.metadata.name.clone().unwrap_or_default();
-            let beat = self.heartbeat(&name, node);
-            let (since, grace) = match known.remove(&name) {
-                Some((old, since)) if old == beat => (since, self.settings.grace_period),
-                _ => (now, self.settings.grace_period),
-            };
-            let grace = if beat.reported.is_none() && beat.renewed.is_none() { self.settings.startup_grace_period } else { grace };
-            if now > since + grace {
-                silent.push(node.clone());
-            }
-            seen.insert(name, (beat, since));
+    async fn mark_unknown(&self, node: &Node) {
+        let Some(conditions) = plan::unknown_conditions(node, base::clock::now()) else { return };
+        if !self.heartbeats.is_silent(node).await {
+            return;
         }
-        *known = seen;
-        silent
-    }
-
-    fn heartbeat(&self, name: &str, node: &Node) -> Heartbeat {
-        let lease = self.leases.get(Some("kube-node-lease"), name);
-        Heartbeat {
-            uid: node.metadata.uid.clone(),
-            renewed: lease.and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)),
-            // Only the kubelet's own reports count: this controller writes Unknown itself without touching the heartbeat time.
-            reported: nodes::ready(node).and_then(|ready| ready.last_heartbeat_time.clone()),
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        // With the resource version, because the cache may lack a newer status too.
+        let status = NodeStatus { conditions: Some(conditions), ..NodeStatus::default() };
+        let patch = Patch::Strategic(json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "status": status}));
+        match Api::<Node>::all(self.client.clone()).patch_status_briefly(name, &PatchParams::default(), &patch).await.map_err(Error::from) {
+            Ok(_) => tracing::warn!(node = name, "the node stopped posting its status"),
+            Err(error) if error.is_not_found() || error.is_conflict() => {}
+            Err(error) => tracing::warn!(node = name, %error, "cannot write a node's conditions"),
         }
     }
 
     /// What fails is left to the next pass: as an error it would hold up all other nodes, for longer each time.
     async fn monitor(&self, nodes: &[Arc<Node>]) {
-        for node in self.silent(nodes) {
-            let Some(conditions) = plan::unknown_conditions(&node, base::clock::now()) else { continue };
-            let name = node.metadata.name.as_deref().unwrap_or_default();
-            tracing::warn!(node = name, "the node stopped posting its status");
-            let patch = json!({"status": NodeStatus { conditions: Some(conditions), ..NodeStatus::default() }});
-            match Api::<Node>::all(self.client.clone())
-                .patch_status(name, &PatchParams::default(), &Patch::Strategic(patch))
-                .await
-                .map_err(Error::from)
-            {
-                Err(error) if !error.is_not_found() => tracing::warn!(node = name, %error, "cannot write a node's conditions"),
-                _ => {}
-            }
-        }
+        let overdue = self.heartbeats.overdue(nodes);
+        batch::paced(overdue.len(), |index| self.mark_unknown(overdue[index])).await;
         if self.set_rates(nodes) {
             // Some were to be emptied before the last one fell silent.
             for node in nodes.iter().filter(|node| is_emptied(node)) {
@@ -181,7 +149,7 @@ impl NodeLifecycle {
 
     /// Whether a node that is not ready may be emptied now.
     fn emptying(&self, node: &Node) -> Emptying {
-        if self.nodes.list().iter().filter(|node| counts_for_disruptions(node)).all(|node| !nodes::is_ready(node)) {
+        if self.nodes.count_by_index(READY, "") == 0 {
             return Emptying::Never;
         }
         let now = base::clock::monotonic();
@@ -227,7 +195,7 @@ impl NodeLifecycle {
             let condition = json!({"type": "Ready", "status": "False", "lastTransitionTime": Time(base::clock::now())});
             let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": [condition]}});
             let api = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace);
-            match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map_err(Error::from) {
+            match api.patch_status_briefly(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map_err(Error::from) {
                 Err(error) if !error.is_not_found() && !error.is_conflict() => {
                     tracing::warn!(pod = %key, %error, "cannot mark a pod as not ready");
                     are_marked = false;
@@ -285,7 +253,7 @@ impl Controller for NodeLifecycle {
 
     async fn synced(&self) {
         self.nodes.synced().await;
-        self.leases.synced().await;
+        self.heartbeats.leases.synced().await;
         self.pods.synced().await;
     }
 
@@ -293,6 +261,7 @@ impl Controller for NodeLifecycle {
         match key {
             Key::Monitor => {
                 self.monitor(&self.nodes.list()).await;
+                self.heartbeats.end_pass();
                 Ok(Next::After(self.settings.monitor_period))
             }
             Key::Node(name) => self.node(name).await,
@@ -302,6 +271,8 @@ impl Controller for NodeLifecycle {
 
 #[cfg(test)]
 mod tests {
+    use api::features::{Features, Gate};
+    use api::release::Release;
     use client::script::{Script, status};
 
     use super::*;
@@ -311,11 +282,12 @@ mod tests {
 
     /// The first request is refused, the second one answered with an object of this kind.
     fn refusing(kind: &str) -> (NodeLifecycle, Script) {
-        let answer = json!({"kind": kind, "apiVersion": "v1", "metadata": {"name": "b"}});
+        let answer = json!({"kind": kind, "apiVersion": "v1", "metadata": {"name": "b", "resourceVersion": "1"}});
         let script = Script::new([status(403, "Forbidden").to_string(), answer.to_string()]);
         script.code(0, 403);
         let own = script.client();
-        let context = Context::new(Clients::per_controller(Script::new([]).client(), move |_| own.clone()), base::Tasks::new());
+        let mut context = Context::new(Clients::per_controller(Script::new([]).client(), move |_| own.clone()), base::Tasks::new());
+        context.features = Features::of(Release::of(37)).with(Gate::NodeControllerLeaseCircuitBreaker, false);
         let rates = Rates { normal: 0.1, secondary: 0.01, large_cluster: 50, unhealthy_threshold: 0.55 };
         let settings = Settings { monitor_period: Duration::from_secs(5), grace_period: GRACE, startup_grace_period: GRACE, rates };
         (NodeLifecycle::new(&context, settings), script)

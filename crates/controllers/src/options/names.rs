@@ -1,5 +1,7 @@
 //! The names of the controllers, which `--controllers` takes (cmd/kube-controller-manager/names/controller_names.go).
 
+use api::features::Gate;
+
 /// What a cluster needs that other machines join by themselves. Off unless named: the first two are so upstream, the others are ours.
 pub const FOR_JOINING: &[&str] =
     &["bootstrap-signer-controller", "token-cleaner-controller", "kubelet-serving-certificate-approving-controller", "node-dns-controller"];
@@ -64,14 +66,18 @@ pub const CONTROLLERS: &[&str] = &[
 ];
 
 /// Those that there are with a feature only, by their feature gates.
-pub const GATED: &[(&str, &[&str])] = &[
-    ("kube-apiserver-serving-clustertrustbundle-publisher-controller", &["ClusterTrustBundle"]),
-    ("leader-election-controller", &["CoordinatedLeaderElection"]),
-    ("podcertificaterequest-cleaner-controller", &["PodCertificateRequest"]),
-    ("podgroup-protection-controller", &["GenericWorkload"]),
-    ("resourcepoolstatusrequest-controller", &["DRAResourcePoolStatus"]),
-    ("storage-version-migrator-controller", &["StorageVersionMigrator"]),
-    ("storageversion-garbage-collector-controller", &["StorageVersionAPI", "APIServerIdentity"]),
+pub const GATED: &[(&str, &[Gate])] = &[
+    ("kube-apiserver-serving-clustertrustbundle-publisher-controller", &[Gate::ClusterTrustBundle]),
+    ("leader-election-controller", &[Gate::CoordinatedLeaderElection]),
+    ("podcertificaterequest-cleaner-controller", &[Gate::PodCertificateRequest]),
+    ("podgroup-protection-controller", &[Gate::GenericWorkload]),
+    ("resourcepoolstatusrequest-controller", &[Gate::DRAResourcePoolStatus]),
+    ("storage-version-migrator-controller", &[Gate::StorageVersionMigrator]),
+    ("storageversion-garbage-collector-controller", &[Gate::StorageVersionAPI, Gate::APIServerIdentity]),
+    ("device-taint-eviction-controller", &[Gate::DynamicResourceAllocation, Gate::DRADeviceTaints]),
+    ("resourceclaim-controller", &[Gate::DynamicResourceAllocation]),
+    ("selinux-warning-controller", &[Gate::SELinuxChangePolicy]),
+    ("volumeattributesclass-protection-controller", &[Gate::VolumeAttributesClass]),
 ];
 
 /// Older names of controllers, which command lines still have (cmd/kube-controller-manager/names/controller_names.go).

@@ -4,6 +4,7 @@
 mod expand;
 mod plan;
 mod protection;
+mod unused;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use client::known::KnownPod;
 use client::{Api, Client, Delta, Informer, ObjectKey, Recorder, WorkQueue};
 use kube::api::PostParams;
 
+use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Next, Result};
 pub use expand::Expander;
@@ -22,6 +24,8 @@ pub use protection::{ClaimProtection, ClassProtection, GroupProtection, VolumePr
 
 /// Index of volumes by the UID of their claim.
 const BY_CLAIM: &str = "claim";
+/// Index of volumes by their claim's `NAMESPACE/NAME`. Free volumes, and claims that are not bound, are under the empty value.
+const BY_BINDING: &str = "binding";
 
 /// A key with a namespace is a claim, one without is a volume.
 pub struct PersistentVolumeBinder {
@@ -36,22 +40,33 @@ pub struct PersistentVolumeBinder {
 impl PersistentVolumeBinder {
     pub fn new(context: &Context) -> Self {
         let client = context.client("persistent-volume-binder");
+        let (claims, volumes) = (context.informer::<PersistentVolumeClaim>(), context.informer::<PersistentVolume>());
+        claims.index(BY_BINDING, |claim| Vec::from_iter((volumes::phase(claim) != "Bound").then(String::new)));
+        volumes.index(BY_BINDING, |volume| {
+            let claim = volume_spec(volume).claim_ref.clone().unwrap_or_default();
+            vec![ObjectKey::new(claim.namespace.unwrap_or_default(), claim.name.unwrap_or_default()).to_string()]
+        });
         Self {
-            claims: context.informer(),
-            volumes: context.informer(),
+            claims,
+            volumes,
             classes: context.informer(),
-            pods: context.informer(),
+            pods: context.informer().index(pods::BY_CLAIM, pods::by_claim).clone(),
             recorder: Recorder::new(client.clone(), "persistentvolume-controller", ""),
             client,
         }
     }
 
     fn plan_claim(&self, claim: &PersistentVolumeClaim, key: &ObjectKey) -> Plan {
-        let uses = |pod: &&Arc<KnownPod>| pod.node_name().is_none() && pod.claims().any(|(name, _)| name == key.name);
+        let users = self.pods.by_index(pods::BY_CLAIM, &key.to_string());
         let mut waiting_pods: Vec<String> =
-            self.pods.list_in(&key.namespace).iter().filter(uses).filter_map(|pod| pod.metadata.name.clone()).collect();
+            users.iter().filter(|pod| pod.node_name().is_none()).filter_map(|pod| pod.metadata.name.clone()).collect();
         waiting_pods.sort();
-        plan::for_claim(claim, &Snapshot { volumes: &self.volumes.list(), classes: &self.classes.list(), waiting_pods: &waiting_pods })
+        let volumes = match volume_name(claim) {
+            Some(name) => Vec::from_iter(self.volumes.get(None, name)),
+            // Free ones first: a volume that gets bound between the two reads is then in at least one.
+            None => [self.volumes.by_index(BY_BINDING, ""), self.volumes.by_index(BY_BINDING, &key.to_string())].concat(),
+        };
+        plan::for_claim(claim, &Snapshot { volumes: &volumes, classes: &self.classes.list(), waiting_pods: &waiting_pods })
     }
 
     /// The claim that the volume refers to. That it is gone releases the volume, so the cache's word is not enough for that.
@@ -101,7 +116,7 @@ impl Controller for PersistentVolumeBinder {
 
     fn watch(&self, queue: &WorkQueue<ObjectKey>) {
         let unbound = |claims: &Informer<PersistentVolumeClaim>, queue: &WorkQueue<ObjectKey>| {
-            claims.list().iter().filter(|claim| volumes::phase(claim) != "Bound").for_each(|claim| queue.add(client::key_of(&**claim)));
+            claims.by_index(BY_BINDING, "").iter().for_each(|claim| queue.add(client::key_of(&**claim)));
         };
         let (on, volumes) = (queue.clone(), self.volumes.clone());
         volumes.index(BY_CLAIM, |volume| volume_spec(volume).claim_ref.iter().filter_map(|claim| claim.uid.clone()).collect());

@@ -2,15 +2,20 @@
 //! has pods (pkg/controller/volume/pvcprotection, pvprotection, vacprotection, podgroupprotection). Admission sets the finalizers, these controllers take
 //! them away.
 
+use std::collections::HashMap;
+
 use api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use api::features::Features;
 use api::meta::v1::ObjectMeta;
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use api::storage::v1::VolumeAttributesClass;
 use api::volumes::{is_owned_by, volume_phase};
 use client::known::KnownPod;
 use client::{Api, Client, Informer, ObjectKey, WorkQueue};
 use kube::api::{ListParams, PostParams};
+use parking_lot::Mutex;
 
+use super::unused;
 use crate::common::pods;
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
@@ -18,6 +23,8 @@ use crate::frame::{Controller, Error, Next, Result};
 const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
 const CLASS_FINALIZER: &str = "kubernetes.io/vac-protection";
+/// Index of terminating claims by namespace.
+const TERMINATING: &str = "terminating";
 const GROUP_FINALIZER: &str = "scheduling.k8s.io/podgroup-protection";
 
 /// The finalizer's next state: `Some(true)` it is missing, `Some(false)` it has to go, `None` it is right.
@@ -46,6 +53,9 @@ fn unless_gone<T>(written: kube::Result<T>) -> Result<Next> {
 }
 
 pub struct ClaimProtection {
+    features: Features,
+    /// The UIDs of terminating claims that a list of pods has shown to be unused.
+    cleared: Mutex<HashMap<ObjectKey, Option<String>>>,
     claims: Informer<PersistentVolumeClaim>,
     pods: Informer<KnownPod>,
     client: Client,
@@ -67,17 +77,43 @@ fn holds(pod: &KnownPod, claim: &PersistentVolumeClaim) -> bool {
 
 impl ClaimProtection {
     pub fn new(context: &Context) -> Self {
-        Self { claims: context.informer(), pods: context.informer(), client: context.client("pvc-protection-controller") }
+        let (claims, pods) = (context.informer::<PersistentVolumeClaim>(), context.informer::<KnownPod>());
+        claims.index(TERMINATING, |claim| Vec::from_iter(claim.metadata.deletion_timestamp.as_ref().and(claim.metadata.namespace.clone())));
+        pods.index(pods::BY_CLAIM, pods::by_claim);
+        Self {
+            features: context.features.clone(),
+            cleared: Mutex::default(),
+            claims,
+            pods,
+            client: context.client("pvc-protection-controller"),
+        }
     }
 
     async fn is_used(&self, key: &ObjectKey, claim: &PersistentVolumeClaim) -> Result<bool> {
-        let uses = |pod: &KnownPod| holds(pod, claim);
-        if self.pods.list_in(&key.namespace).iter().any(|pod| uses(pod)) {
-            return Ok(true);
+        let is_cleared = || self.cleared.lock().remove(key).as_ref() == Some(&claim.metadata.uid);
+        let was_cleared = is_cleared();
+        let is_held = self.pods.by_index(pods::BY_CLAIM, &key.to_string()).iter().any(|pod| holds(pod, claim));
+        if is_held || was_cleared {
+            return Ok(is_held);
         }
-        // The cache may not know the newest pod, and this cannot be taken back.
-        let pods = Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace).list(&ListParams::default()).await?;
-        Ok(pods.items.iter().any(uses))
+        // The cache may not know the newest pod, and this cannot be taken back. One list serves all claims that were terminating before it.
+        let terminating = self.claims.by_index(TERMINATING, &key.namespace);
+        let mut free: HashMap<_, _> = terminating.iter().map(|claim| (client::key_of(&**claim), claim)).collect();
+        for pod in Api::<KnownPod>::namespaced(self.client.clone(), &key.namespace).list(&ListParams::default()).await?.items {
+            for key in pod.claims().map(|(name, _)| ObjectKey::new(&*key.namespace, name)) {
+                if free.get(&key).is_some_and(|claim| holds(&pod, claim)) {
+                    free.remove(&key);
+                }
+            }
+        }
+        self.cleared.lock().extend(free.into_iter().map(|(key, claim)| (key, claim.metadata.uid.clone())));
+        Ok(!is_cleared())
+    }
+
+    async fn report_use(&self, key: &ObjectKey, claim: &PersistentVolumeClaim) -> Result<Next> {
+        let users = self.pods.by_index(pods::BY_CLAIM, &key.to_string());
+        let Some(claim) = unused::plan(claim, &users, base::clock::now()) else { return Ok(Next::by_size(users.len())) };
+        unless_gone(Api::namespaced(self.client.clone(), &key.namespace).replace_status(&key.name, &PostParams::default(), &claim).await)
     }
 }
 
@@ -94,7 +130,7 @@ impl Controller for ClaimProtection {
         let on = queue.clone();
         self.pods.on_change(move |delta| {
             let pod = delta.object();
-            if delta.current().is_none_or(|pod| is_shut_down(pod)) {
+            if delta.old().is_none() || delta.current().is_none_or(|pod| is_shut_down(pod) || pods::is_finished(pod)) {
                 pod.claims().for_each(|(name, _)| on.add(ObjectKey::new(pod.metadata.namespace.clone().unwrap_or_default(), name)));
             }
         });
@@ -105,8 +141,12 @@ impl Controller for ClaimProtection {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Next> {
-        let Some(claim) = self.claims.get_key(key) else { return Ok(Next::Done) };
+        let Some(claim) = self.claims.get_key(key) else {
+            self.cleared.lock().remove(key);
+            return Ok(Next::Done);
+        };
         let wanted = match change(&claim.metadata, CLAIM_FINALIZER, false) {
+            None if unused::is_tracked(&claim, &self.features) => return self.report_use(key, &claim).await,
             None => return Ok(Next::Done),
             Some(false) if self.is_used(key, &claim).await? => return Ok(Next::Done),
             Some(wanted) => wanted,
@@ -133,12 +173,16 @@ fn group_of(pod: &KnownPod) -> Option<&str> {
 
 impl GroupProtection {
     pub fn new(context: &Context) -> Self {
-        Self { groups: context.informer(), pods: context.informer(), client: context.client("podgroup-protection-controller") }
+        Self {
+            groups: context.informer(),
+            pods: context.informer().index(pods::BY_GROUP, pods::by_group).clone(),
+            client: context.client("podgroup-protection-controller"),
+        }
     }
 
     async fn has_pods(&self, key: &ObjectKey) -> Result<bool> {
         let belongs = |pod: &KnownPod| group_of(pod) == Some(&key.name) && !pods::is_finished(pod);
-        if self.pods.list_in(&key.namespace).iter().any(|pod| belongs(pod)) {
+        if self.pods.by_index(pods::BY_GROUP, &key.to_string()).iter().any(|pod| belongs(pod)) {
             return Ok(true);
         }
         // The cache may not know the newest pod, and this cannot be taken back.

@@ -12,14 +12,20 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::common::{nodes, pods, taints};
+use crate::common::{batch, nodes, pods, taints};
 use crate::context::Context;
 use crate::frame::{Controller, Error, Next, Result};
+use crate::tainteviction::{BY_NODE, by_node};
 
 const INTERVAL: Duration = Duration::from_secs(20);
 /// How long a node must be missing before its pods go.
 const QUARANTINE: Duration = Duration::from_secs(40);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+/// Indexes the pods that may be collected whatever their node's state, and the nodes that are out of service.
+const BY_STATE: &str = "gc state";
+const FINISHED: &str = "finished";
+const UNSCHEDULED: &str = "unscheduled and terminating";
 
 pub struct PodGc {
     pods: Informer<KnownPod>,
@@ -28,6 +34,8 @@ pub struct PodGc {
     threshold: usize,
     /// Nodes that pods name and that are not in the cache, and since when.
     missing: Mutex<HashMap<String, Instant>>,
+    /// Nodes that may have gone missing since the last pass.
+    suspects: Arc<Mutex<HashSet<String>>>,
 }
 
 #[derive(Debug, Default)]
@@ -72,8 +80,36 @@ fn is_out_of_service(node: &Node) -> bool {
 
 impl PodGc {
     pub fn new(context: &Context, threshold: usize) -> Self {
-        let (pods, nodes) = (context.informer(), context.informer());
-        Self { pods, nodes, client: context.client("pod-garbage-collector"), threshold, missing: Mutex::default() }
+        let (pods, nodes) = (context.informer::<KnownPod>(), context.informer::<Node>());
+        pods.index(BY_NODE, by_node).index(BY_STATE, |pod| {
+            let states = [(FINISHED, pods::is_finished(pod)), (UNSCHEDULED, pod.node_name().is_none() && pods::is_terminating(pod))];
+            states.into_iter().filter(|(_, applies)| *applies).map(|(state, _)| state.to_owned()).collect()
+        });
+        nodes.index(BY_STATE, |node| Vec::from_iter(is_out_of_service(node).then(|| OUT_OF_SERVICE.to_owned())));
+        Self {
+            pods,
+            nodes,
+            client: context.client("pod-garbage-collector"),
+            threshold,
+            missing: Mutex::default(),
+            suspects: Arc::default(),
+        }
+    }
+
+    /// The pods that a pass may delete.
+    fn candidates(&self) -> Vec<Arc<KnownPod>> {
+        let mut nodes = std::mem::take(&mut *self.suspects.lock());
+        nodes.extend(self.missing.lock().keys().cloned());
+        nodes.retain(|name| self.nodes.get(None, name).is_none());
+        nodes.extend(self.nodes.by_index(BY_STATE, OUT_OF_SERVICE).iter().filter_map(|node| node.metadata.name.clone()));
+        let mut pods = self.pods.by_index(BY_STATE, UNSCHEDULED);
+        pods.extend(nodes.iter().flat_map(|name| self.pods.by_index(BY_NODE, name)));
+        if self.threshold > 0 && self.pods.count_by_index(BY_STATE, FINISHED) > self.threshold {
+            pods.extend(self.pods.by_index(BY_STATE, FINISHED));
+        }
+        let mut seen = HashSet::new();
+        pods.retain(|pod| seen.insert(client::key_of(&**pod)));
+        pods
     }
 
     /// Nodes that have been missing for long enough and that the API does not have either.
@@ -98,16 +134,19 @@ impl PodGc {
 
     /// What fails is left to the next pass: as an error it would hold up all other pods, for longer each time.
     async fn sweep(&self, pods: &[Arc<KnownPod>]) {
-        let nodes = self.nodes.list().into_iter().filter_map(|node| Some((node.metadata.name.clone()?, node))).collect();
+        let nodes =
+            pods.iter().filter_map(|pod| pod.node_name()).filter_map(|name| Some((name.to_owned(), self.nodes.get(None, name)?))).collect();
         let plan = plan(pods, &nodes, self.threshold);
         let gone = self.gone(&plan.missing).await;
         let mut doomed: Vec<(&KnownPod, bool)> = plan.delete.iter().map(|pod| (&**pod, false)).collect();
         doomed.extend(pods.iter().filter(|pod| pod.node_name().is_some_and(|name| gone.contains(name))).map(|pod| (&**pod, true)));
-        for (pod, is_orphan) in doomed {
+        let delete = async |index: usize| {
+            let (pod, is_orphan) = doomed[index];
             if let Err(error) = self.delete(pod, is_orphan.then(|| orphaned(pod))).await {
                 tracing::warn!(pod = %client::key_of(pod), %error, "cannot delete a pod");
             }
-        }
+        };
+        batch::paced(doomed.len(), delete).await;
     }
 
     /// What has not ended fails first: there may be a finalizer, and nobody else who says so. `condition`: why.
@@ -142,6 +181,19 @@ impl Controller for PodGc {
 
     fn watch(&self, queue: &WorkQueue<&'static str>) {
         queue.add("all");
+        let (suspects, nodes) = (self.suspects.clone(), self.nodes.clone());
+        self.pods.on_change(move |delta| {
+            let [old, new] = [delta.old(), delta.current()].map(|pod| pod.and_then(|pod| pod.node_name()));
+            if let Some(name) = new.filter(|name| old != new && nodes.get(None, name).is_none()) {
+                suspects.lock().insert(name.to_owned());
+            }
+        });
+        let suspects = self.suspects.clone();
+        self.nodes.on_change(move |delta| {
+            if delta.current().is_none() {
+                suspects.lock().extend(delta.object().metadata.name.clone());
+            }
+        });
     }
 
     async fn synced(&self) {
@@ -150,7 +202,7 @@ impl Controller for PodGc {
     }
 
     async fn reconcile(&self, _: &&'static str) -> Result<Next> {
-        self.sweep(&self.pods.list()).await;
+        self.sweep(&self.candidates()).await;
         Ok(Next::After(INTERVAL))
     }
 }

@@ -21,20 +21,20 @@ impl Set for ReplicationController {
     fn as_set(self: &Arc<Self>) -> Arc<ReplicaSet> {
         let spec = self.spec.clone().unwrap_or_default();
         let condition = |condition: ReplicationControllerCondition| ReplicaSetCondition {
-            type_: condition.type_,
-            status: condition.status,
+            type_: Some(condition.type_),
+            status: Some(condition.status),
             reason: condition.reason,
             message: condition.message,
             last_transition_time: condition.last_transition_time,
         };
         Arc::new(ReplicaSet {
             metadata: self.metadata.clone(),
-            spec: Some(ReplicaSetSpec {
+            spec: ReplicaSetSpec {
                 replicas: spec.replicas,
                 min_ready_seconds: spec.min_ready_seconds,
                 selector: LabelSelector { match_labels: spec.selector, match_expressions: None },
                 template: spec.template,
-            }),
+            },
             status: self.status.clone().map(|status| ReplicaSetStatus {
                 replicas: status.replicas,
                 fully_labeled_replicas: status.fully_labeled_replicas,
@@ -49,8 +49,8 @@ impl Set for ReplicationController {
 
     fn with_status(&self, status: ReplicaSetStatus) -> Self {
         let condition = |condition: ReplicaSetCondition| ReplicationControllerCondition {
-            type_: condition.type_,
-            status: condition.status,
+            type_: condition.type_.unwrap_or_default(),
+            status: condition.status.unwrap_or_default(),
             reason: condition.reason,
             message: condition.message,
             last_transition_time: condition.last_transition_time,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use api::core::v1::{Pod, PodTemplateSpec};
+use api::features::{Features, Gate};
 use api::selector::Selector;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
@@ -45,7 +46,7 @@ impl Set for ReplicaSet {
     const SERVICE_ACCOUNT: &'static str = "replicaset-controller";
 
     fn selector(&self) -> Option<Selector> {
-        Selector::from_label_selector(&self.spec.as_ref()?.selector).ok()
+        Selector::from_label_selector(&self.spec.selector).ok()
     }
 
     fn as_set(self: &Arc<Self>) -> Arc<ReplicaSet> {
@@ -62,6 +63,7 @@ pub struct ReplicaSetController<K> {
     pods: Informer<KnownPod>,
     client: Client,
     recorder: Recorder,
+    features: Features,
     /// Writes to pods, and to the set's own status.
     written: Expectations,
     own: Expectations,
@@ -82,6 +84,7 @@ impl<K: Set> ReplicaSetController<K> {
             recorder: context.recorder(K::SERVICE_ACCOUNT),
             written: Expectations::default(),
             own: Expectations::default(),
+            features: context.features.clone(),
             standings: Mutex::default(),
         }
     }
@@ -89,7 +92,7 @@ impl<K: Set> ReplicaSetController<K> {
     fn snapshot(&self, set: Arc<ReplicaSet>, selector: &Selector, standings: &mut Standings) -> Snapshot {
         let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
         let uid = set.metadata.uid.as_deref().unwrap_or_default();
-        let candidates = children::candidates(&self.pods, uid, namespace);
+        let candidates = children::candidates(&self.pods, uid, namespace, selector);
         let wanted = usize::try_from(plan::wanted_replicas(&set)).unwrap_or(0);
         let related = match client::controller_of(&set.metadata) {
             // They only matter to the choice of those that go.
@@ -102,7 +105,7 @@ impl<K: Set> ReplicaSetController<K> {
             }
         };
         let related = related.into_iter().filter(|pod| pods::is_active(pod)).collect();
-        Snapshot { pods: standings.look(&set, selector, candidates), set, related }
+        Snapshot { pods: standings.look(&set, selector, candidates), set, related, honors_cost: self.features.has(Gate::PodDeletionCost) }
     }
 
     async fn apply(&self, key: &ObjectKey, set: &K, plan: &Plan, template: Option<&PodTemplateSpec>) -> Result<()> {
@@ -171,7 +174,8 @@ impl<K: Set> ReplicaSetController<K> {
         results.into_iter().collect::<std::result::Result<(), kube::Error>>().map_err(Error::from)
     }
 
-    async fn write_status(&self, set: &K, known: &ReplicaSet, status: ReplicaSetStatus) -> Result<()> {
+    async fn write_status(&self, set: &K, known: &ReplicaSet, mut status: ReplicaSetStatus) -> Result<()> {
+        status.terminating_replicas.take_if(|_| !self.features.has(Gate::DeploymentReplicaSetTerminatingReplicas));
         let new = Arc::new(set.with_status(status));
         if new.as_set().status.as_ref().is_some_and(|status| plan::is_current(known, status)) {
             return Ok(());
@@ -192,7 +196,7 @@ impl<K: Set> Controller for ReplicaSetController<K> {
     fn watch(&self, queue: &WorkQueue<ObjectKey>) {
         let sets = queue.clone();
         self.sets.on_change(move |delta| sets.add(client::key_of(&**delta.object())));
-        children::wake(queue, &self.sets, &self.pods, selects);
+        children::wake(queue, &self.sets, &self.pods, K::selector);
     }
 
     async fn synced(&self) {
@@ -220,7 +224,7 @@ impl<K: Set> Controller for ReplicaSetController<K> {
         if plan.active.len() >= plan::BURST && i32::try_from(plan.ready) != Ok(plan::wanted_replicas(&set)) {
             self.standings.lock().insert(key.clone(), standings);
         }
-        let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
+        let template = set.spec.template.as_ref();
         let managed = self.apply(key, &object, &plan, template).await;
         let failure = managed.as_ref().err().map(|error| match error {
             Error::Api(error) => text(error),
@@ -238,8 +242,4 @@ impl<K: Set> Controller for ReplicaSetController<K> {
             },
         })
     }
-}
-
-fn selects<K: Set>(set: &K, pod: &KnownPod) -> bool {
-    set.selector().is_some_and(|selector| selector.matches_opt(pod.metadata.labels.as_ref()))
 }

@@ -24,6 +24,8 @@ pub struct Snapshot {
     pub pods: Vec<(Arc<KnownPod>, Standing)>,
     /// Active pods of all sets with the same owner, for spreading deletions over nodes.
     pub related: Vec<Arc<KnownPod>>,
+    /// The gate PodDeletionCost.
+    pub honors_cost: bool,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ pub struct Plan {
 pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
     let set = &snapshot.set;
     let mut plan = Plan::default();
-    let min_ready = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
+    let min_ready = set.spec.min_ready_seconds.unwrap_or(0);
     for (pod, standing) in &snapshot.pods {
         match standing.claim {
             Claim::Ignore => continue,
@@ -72,17 +74,18 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
         let wanted = usize::try_from(wanted_replicas(set)).unwrap_or(0);
         plan.create = wanted.saturating_sub(plan.active.len()).min(BURST.max(plan.active.len() / GROWTH));
         // A large set takes many bursts: each goes on where the last one ended, unless the server refused something.
-        plan.first_batch = if has_failed(set) { 1 } else { plan.active.len() };
-        plan.delete = surplus(&plan.active, wanted, &snapshot.related, now);
+        // It may be about to: pods also terminate with their namespace.
+        plan.first_batch = if has_failed(set) || plan.terminating > 0 { 1 } else { plan.active.len() };
+        plan.delete = surplus(&plan.active, wanted, snapshot, now);
     }
     plan
 }
 
 pub fn wanted_replicas(set: &ReplicaSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
+    set.spec.replicas.unwrap_or(1)
 }
 
-fn surplus(active: &[Arc<KnownPod>], wanted: usize, related: &[Arc<KnownPod>], now: Timestamp) -> Vec<Arc<KnownPod>> {
+fn surplus(active: &[Arc<KnownPod>], wanted: usize, snapshot: &Snapshot, now: Timestamp) -> Vec<Arc<KnownPod>> {
     let count = active.len().saturating_sub(wanted).min(BURST);
     if count == 0 {
         return Vec::new();
@@ -93,9 +96,9 @@ fn surplus(active: &[Arc<KnownPod>], wanted: usize, related: &[Arc<KnownPod>], n
         return pods;
     }
     let mut on_node: HashMap<&str, usize> = HashMap::new();
-    related.iter().filter_map(|pod| pod.node_name()).for_each(|node| *on_node.entry(node).or_default() += 1);
+    snapshot.related.iter().filter_map(|pod| pod.node_name()).for_each(|node| *on_node.entry(node).or_default() += 1);
     let rank = |pod: &KnownPod| pod.node_name().and_then(|node| on_node.get(node)).copied().unwrap_or(0);
-    pods::sort_for_deletion(&mut pods, rank, now);
+    pods::sort_for_deletion(&mut pods, if snapshot.honors_cost { pods::deletion_cost } else { |_| 0 }, rank, now);
     pods.truncate(count);
     pods
 }
@@ -119,16 +122,16 @@ const FAILURE: &str = "ReplicaFailure";
 
 fn has_failed(set: &ReplicaSet) -> bool {
     let mut conditions = set.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == FAILURE)
+    conditions.any(|condition| condition.type_.as_deref() == Some(FAILURE))
 }
 
 fn conditions(mut old: Vec<ReplicaSetCondition>, failure: Option<&str>, surplus: i64, now: Timestamp) -> Option<Vec<ReplicaSetCondition>> {
     match failure {
-        None => old.retain(|condition| condition.type_ != FAILURE),
-        Some(_) if old.iter().any(|condition| condition.type_ == FAILURE) => {}
+        None => old.retain(|condition| condition.type_.as_deref() != Some(FAILURE)),
+        Some(_) if old.iter().any(|condition| condition.type_.as_deref() == Some(FAILURE)) => {}
         Some(message) => old.push(ReplicaSetCondition {
-            type_: FAILURE.into(),
-            status: "True".into(),
+            type_: Some(FAILURE.into()),
+            status: Some("True".into()),
             reason: Some(if surplus < 0 { "FailedCreate" } else { "FailedDelete" }.into()),
             message: Some(message.into()),
             last_transition_time: Some(Time(now)),
@@ -140,7 +143,7 @@ fn conditions(mut old: Vec<ReplicaSetCondition>, failure: Option<&str>, surplus:
 /// When a pod that is ready now becomes available, if nothing changes.
 pub fn next_availability(set: &ReplicaSet, plan: &Plan, now: Timestamp) -> Option<Duration> {
     (plan.available < plan.ready).then_some(())?;
-    pods::next_available(&plan.active, set.spec.as_ref().and_then(|spec| spec.min_ready_seconds)?, now)
+    pods::next_available(&plan.active, set.spec.min_ready_seconds?, now)
 }
 
 /// Whether the API already has this status. Absent and zero are the same.

@@ -36,7 +36,7 @@ impl Standings {
         if self.set != now {
             *self = Self { set: now, known: HashMap::new() };
         }
-        let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref()?.metadata.as_ref()?.labels.as_ref());
+        let template = set.spec.template.as_ref().and_then(|template| template.metadata.as_ref()?.labels.as_ref());
         let template = template.map_or_else(Selector::everything, Selector::from_map);
         let standing = |pod: &KnownPod| Standing {
             claim: claim(meta, selector, &pod.metadata),

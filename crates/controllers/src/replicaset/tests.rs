@@ -23,7 +23,7 @@ fn set(replicas: i32) -> ReplicaSet {
     let selector = LabelSelector { match_labels: Some(labels()), ..LabelSelector::default() };
     ReplicaSet {
         metadata,
-        spec: Some(ReplicaSetSpec { replicas: Some(replicas), selector, template: Some(template), ..ReplicaSetSpec::default() }),
+        spec: ReplicaSetSpec { replicas: Some(replicas), selector, template: Some(template), ..ReplicaSetSpec::default() },
         status: None,
     }
 }
@@ -68,7 +68,12 @@ fn snapshot(replicas: i32, pods: &[&str]) -> Snapshot {
 }
 
 fn snapshot_of(set: ReplicaSet, pods: Vec<Arc<KnownPod>>, standings: &mut Standings) -> Snapshot {
-    Snapshot { related: pods.clone(), pods: standings.look(&set, &Selector::from_map(&labels()), pods), set: Arc::new(set) }
+    Snapshot {
+        honors_cost: true,
+        related: pods.clone(),
+        pods: standings.look(&set, &Selector::from_map(&labels()), pods),
+        set: Arc::new(set),
+    }
 }
 
 /// What a plan does, as `create N`, `delete NAME`, `adopt NAME`, `release NAME`.
@@ -116,8 +121,8 @@ fn status_counts_and_failures() {
     );
     assert_eq!((status.fully_labeled_replicas, status.observed_generation), (Some(3), Some(3)));
     let expected = ReplicaSetCondition {
-        type_: "ReplicaFailure".into(),
-        status: "True".into(),
+        type_: Some("ReplicaFailure".into()),
+        status: Some("True".into()),
         reason: Some("FailedCreate".into()),
         message: Some("no quota".into()),
         last_transition_time: Some(Time(now())),
@@ -132,7 +137,7 @@ fn status_counts_and_failures() {
 #[test]
 fn looks_again_when_a_pod_becomes_available() {
     let mut snapshot = snapshot(1, &["a:ready"]);
-    Arc::make_mut(&mut snapshot.set).spec.as_mut().unwrap().min_ready_seconds = Some(30);
+    Arc::make_mut(&mut snapshot.set).spec.min_ready_seconds = Some(30);
     let plan = plan::plan(&snapshot, now());
     assert_eq!(plan::status(&snapshot.set, &plan, None, now()).available_replicas, Some(0));
     assert_eq!(plan::next_availability(&snapshot.set, &plan, now()).map(|delay| delay.as_secs()), Some(20));
@@ -149,7 +154,7 @@ fn what_is_remembered_of_pods_follows_them_and_the_template() {
     for _ in 0..10 {
         assert_eq!((counts(&set, "b"), counts(&set, "b:ready")), ((1, 2), (2, 2)));
     }
-    let template = set.spec.as_mut().unwrap().template.as_mut().unwrap();
+    let template = set.spec.template.as_mut().unwrap();
     template.metadata.as_mut().unwrap().labels.as_mut().unwrap().insert("more".into(), String::new());
     set.metadata.generation = Some(4);
     assert_eq!(counts(&set, "b"), (1, 0));

@@ -4,8 +4,9 @@ mod plan;
 
 use std::sync::Arc;
 
+use api::meta::v1::ObjectMeta;
 use api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, Object, ObjectKey, Recorder, WorkQueue};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
@@ -19,10 +20,23 @@ use plan::{Free, claims_of, made_for};
 
 const SERVICE_ACCOUNT: &str = "resource-claim-controller";
 const BY_CLAIM: &str = "resourceclaim";
+const BY_TEMPLATE: &str = "resourceclaimtemplate";
+/// Index of claims by the UIDs of their owners and consumers.
+const BY_USER: &str = "user";
 
 /// A value of `BY_CLAIM`.
 fn claim_key(namespace: Option<&str>, name: &str) -> String {
     format!("{}/{name}", namespace.unwrap_or_default())
+}
+
+fn by_user(claim: &ResourceClaim) -> Vec<String> {
+    let consumers = claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten()).map(|user| &user.uid);
+    claim.metadata.owner_references.iter().flatten().map(|owner| &owner.uid).chain(consumers).cloned().collect()
+}
+
+/// The claims that a pod or group owns or has reserved.
+fn related(claims: &Informer<ResourceClaim>, user: &ObjectMeta) -> impl Iterator<Item = Arc<ResourceClaim>> {
+    claims.by_index(BY_USER, user.uid.as_deref().unwrap_or_default()).into_iter().filter(|claim| claim.metadata.namespace == user.namespace)
 }
 
 fn by_claim(pod: &KnownPod) -> Vec<String> {
@@ -60,10 +74,11 @@ impl ResourceClaims {
     pub fn new(context: &Context, with_groups: bool) -> Self {
         let pods = context.informer::<KnownPod>();
         pods.index(BY_CLAIM, by_claim);
+        pods.index(BY_TEMPLATE, |pod| claims_of(pod).map(|(_, template)| claim_key(pod.metadata.namespace.as_deref(), template)).collect());
         Self {
             groups: with_groups.then(|| context.informer()),
             pods,
-            claims: context.informer(),
+            claims: context.informer().index(BY_USER, by_user).clone(),
             templates: context.informer(),
             client: context.client(SERVICE_ACCOUNT),
             recorder: Recorder::new(context.client(SERVICE_ACCOUNT), "resource_claim", ""),
@@ -79,10 +94,10 @@ impl ResourceClaims {
                 continue;
             }
             let claim = match self.group_with(pod, name, template) {
-                Some(group) => self
-                    .find(&key.namespace, |claim| plan::made_for_group(claim, &group) == Some(name))
+                Some(group) => related(&self.claims, &group.metadata)
+                    .find(|claim| plan::made_for_group(claim, &group) == Some(name))
                     .ok_or_else(|| Error::Retry(format!("PodResourceClaim {name}: the pod's group has no claim of this name yet")))?,
-                None => match self.find(&key.namespace, |claim| made_for(claim, pod) == Some(name)) {
+                None => match related(&self.claims, &pod.metadata).find(|claim| made_for(claim, pod) == Some(name)) {
                     Some(claim) => claim,
                     None => self.make(pod, &key.namespace, name, template).await?,
                 },
@@ -117,10 +132,6 @@ impl ResourceClaims {
         Ok(())
     }
 
-    fn find(&self, namespace: &str, is_meant: impl Fn(&ResourceClaim) -> bool) -> Option<Arc<ResourceClaim>> {
-        self.claims.list_in(namespace).into_iter().find(|claim| is_meant(claim))
-    }
-
     /// The pod's group, if it has this very claim for all of its pods.
     fn group_with(&self, pod: &KnownPod, name: &str, template: &str) -> Option<Arc<PodGroup>> {
         let of = pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_ref()?;
@@ -133,7 +144,7 @@ impl ResourceClaims {
     async fn serve_group(&self, group: &PodGroup, key: &ObjectKey) -> Result<()> {
         let mut named = Vec::new();
         for (name, template) in plan::claims_of_group(group) {
-            let claim = match self.find(&key.namespace, |claim| plan::made_for_group(claim, group) == Some(name)) {
+            let claim = match related(&self.claims, &group.metadata).find(|claim| plan::made_for_group(claim, group) == Some(name)) {
                 Some(claim) => claim,
                 None => self.make(group, &key.namespace, name, template).await?,
             };
@@ -242,15 +253,7 @@ impl Controller for ResourceClaims {
             if delta.current().is_some_and(|pod| pods::is_active(pod)) {
                 return on.add(Key::Pod(key));
             }
-            let users = |claim: &ResourceClaim| claim.status.as_ref().and_then(|status| status.reserved_for.clone()).unwrap_or_default();
-            let uses = |claim: &ResourceClaim| {
-                made_for(claim, pod).is_some() || users(claim).iter().any(|user| Some(&user.uid) == pod.metadata.uid.as_ref())
-            };
-            claims
-                .list_in(&key.namespace)
-                .iter()
-                .filter(|claim| uses(claim))
-                .for_each(|claim| on.add(Key::Claim(client::key_of(&**claim))));
+            related(&claims, &pod.metadata).for_each(|claim| on.add(Key::Claim(client::key_of(&*claim))));
         });
         let (on, pods) = (queue.clone(), self.pods.clone());
         self.claims.on_change(move |delta| {
@@ -272,19 +275,14 @@ impl Controller for ResourceClaims {
                 if delta.current().is_some() {
                     return on.add(Key::Group(key));
                 }
-                let uses = |claim: &&Arc<ResourceClaim>| {
-                    let mut users = claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten());
-                    users.any(|user| Some(&user.uid) == group.metadata.uid.as_ref())
-                };
-                claims.list_in(&key.namespace).iter().filter(uses).for_each(|claim| on.add(Key::Claim(client::key_of(&**claim))));
+                related(&claims, &group.metadata).for_each(|claim| on.add(Key::Claim(client::key_of(&*claim))));
             });
         }
         let (on, pods) = (queue.clone(), self.pods.clone());
         self.templates.on_change(move |delta| {
             let Some(template) = delta.current() else { return };
             let key = client::key_of(&**template);
-            let wants = |pod: &&Arc<KnownPod>| claims_of(pod).any(|(_, template)| template == key.name);
-            pods.list_in(&key.namespace).iter().filter(wants).for_each(|pod| on.add(Key::Pod(client::key_of(&**pod))));
+            pods.by_index(BY_TEMPLATE, &key.to_string()).iter().for_each(|pod| on.add(Key::Pod(client::key_of(&**pod))));
         });
     }
 
@@ -335,7 +333,7 @@ mod tests {
         let meta = json!({"resourceVersion": "1", "annotations": {"k8s.io/initial-events-end": "true"}});
         let end = event("BOOKMARK", json!({"kind": "ResourceClaim", "apiVersion": "resource.k8s.io/v1", "metadata": meta}));
         let caches = Informers::new(Script::new([[event("ADDED", claim.clone()), end].concat()]).client(), tasks);
-        let controller = ResourceClaims { claims: caches.of(), ..ResourceClaims::new(&context, false) };
+        let controller = ResourceClaims { claims: caches.of().index(BY_USER, by_user).clone(), ..ResourceClaims::new(&context, false) };
         controller.claims.synced().await;
         controller.serve(&serde_json::from_value(pod.clone()).unwrap(), &ObjectKey::new("n", "p")).await.unwrap();
         script.requests()

@@ -2,7 +2,7 @@
 
 use api::meta::v1::{ObjectMeta, OwnerReference};
 use api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use api::volumes::{annotate, annotation};
 use client::Object;
 use client::known::KnownPod;
@@ -66,7 +66,8 @@ pub fn made_for_group<'c>(claim: &'c ResourceClaim, group: &PodGroup) -> Option<
 
 /// A claim of the pod or group from a template; `name` is what it is called there.
 pub fn claim<K: Object<DynamicType = ()>>(of: &K, name: &str, template: &ResourceClaimTemplate) -> ResourceClaim {
-    let given = template.spec.metadata.clone().unwrap_or_default();
+    let template = template.spec.clone().unwrap_or_default();
+    let given = template.metadata.unwrap_or_default();
     let owner = client::owner_reference(of);
     let mut metadata = ObjectMeta {
         generate_name: Some(format!("{}-{name}-", owner.name)),
@@ -76,7 +77,7 @@ pub fn claim<K: Object<DynamicType = ()>>(of: &K, name: &str, template: &Resourc
         ..ObjectMeta::default()
     };
     annotate(&mut metadata, POD_CLAIM, name);
-    ResourceClaim { metadata, spec: template.spec.spec.clone(), status: None }
+    ResourceClaim { metadata, spec: template.spec, status: None }
 }
 
 #[derive(Debug, PartialEq)]

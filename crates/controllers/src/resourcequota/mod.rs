@@ -26,6 +26,7 @@ use crate::frame::{Controller, Next, Result};
 
 /// After a correction: what was charged but not yet stored while the objects were counted is there by then.
 const COUNT_AGAIN: Duration = Duration::from_secs(10);
+const REST_PER_POD: Duration = Duration::from_micros(500);
 /// A resource that is not there may come to an aggregated server, without a word.
 const DISCOVER_AGAIN: Duration = Duration::from_secs(30);
 
@@ -204,6 +205,8 @@ impl Controller for ResourceQuotaController {
             status::replace(&Api::namespaced(self.client.clone(), &key.namespace), &self.own, key, &new).await?;
             next = next.min(COUNT_AGAIN);
         }
-        Ok(Next::After(next))
+        self.queue.lock().add_after(key.clone(), next);
+        // A recount reads all pods of the namespace from the API, so their deletions are batched.
+        Ok(Next::Rest(REST_PER_POD.saturating_mul(u32::try_from(self.pods.len_in(&key.namespace)).unwrap_or(u32::MAX))))
     }
 }

@@ -28,15 +28,13 @@ pub struct SeLinuxWarnings {
 
 /// The pods that use the claim.
 fn keys_of(claim: &PersistentVolumeClaim, pods: &Informer<KnownPod>) -> Vec<ObjectKey> {
-    let key = client::key_of(claim);
-    let uses = |pod: &Arc<KnownPod>| pod.claims().any(|(name, _)| name == key.name);
-    pods.list_in(&key.namespace).iter().filter(|pod| uses(pod)).map(|pod| client::key_of(&**pod)).collect()
+    pods.by_index(pods::BY_CLAIM, &client::key_of(claim).to_string()).iter().map(|pod| client::key_of(&**pod)).collect()
 }
 
 impl SeLinuxWarnings {
     pub fn new(context: &Context) -> Self {
         Self {
-            pods: context.informer(),
+            pods: context.informer().index(pods::BY_CLAIM, pods::by_claim).clone(),
             claims: context.informer(),
             volumes: context.informer(),
             drivers: context.informer(),
@@ -63,7 +61,7 @@ impl SeLinuxWarnings {
             let note = format!("Volume {volume:?} is mounted twice with different SELinux labels inside this pod");
             return self.recorder.event(&client::object_ref(&**pod), EventType::Warning, "MultipleSELinuxLabels", "", note);
         }
-        let others = self.pods.list_in(pod.metadata.namespace.as_deref().unwrap_or_default());
+        let others = self.pods.by_index(pods::BY_CLAIM, &format!("{}/{claim}", pod.metadata.namespace.as_deref().unwrap_or_default()));
         for other in others.iter().filter(|other| !pods::is_finished(other) && other.metadata.uid != pod.metadata.uid) {
             let theirs = volumes_of(other).into_iter().filter(|(_, name)| name == claim);
             for conflict in theirs.flat_map(|(volume, _)| between(&own, &use_of(other, volume, labelled))) {

@@ -7,7 +7,7 @@ use api::meta::v1::{ObjectMeta, OwnerReference};
 use client::known::KnownPod;
 
 pub fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
-    set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
+    set.spec.volume_claim_templates.as_deref().unwrap_or_default()
 }
 
 /// `data-web-0`.
@@ -18,14 +18,14 @@ pub fn name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32) -
 
 /// Whether claims go when the set is deleted, and when their pods are scaled away.
 fn goes(set: &StatefulSet) -> (bool, bool) {
-    let policy = set.spec.as_ref().and_then(|spec| spec.persistent_volume_claim_retention_policy.as_ref());
+    let policy = set.spec.persistent_volume_claim_retention_policy.as_ref();
     let deletes = |policy: Option<&String>| policy.is_some_and(|policy| policy == "Delete");
     (deletes(policy.and_then(|policy| policy.when_deleted.as_ref())), deletes(policy.and_then(|policy| policy.when_scaled.as_ref())))
 }
 
 pub fn new_claim(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32) -> PersistentVolumeClaim {
     let mut labels = template.metadata.labels.clone().unwrap_or_default();
-    labels.extend(set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default());
+    labels.extend(set.spec.selector.match_labels.clone().unwrap_or_default());
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(name(set, template, ordinal)),

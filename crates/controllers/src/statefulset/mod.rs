@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetStatus};
 use api::core::v1::{PersistentVolumeClaim, Pod};
+use api::features::Features;
 use api::selector::Selector;
 use client::known::KnownPod;
 use client::{Api, Client, EventType, Informer, ObjectKey, Recorder, WorkQueue};
@@ -37,6 +38,7 @@ pub struct StatefulSetController {
     claims: Informer<PersistentVolumeClaim>,
     client: Client,
     recorder: Recorder,
+    features: Features,
     /// Writes to pods, to revisions, to claims, and to the set's own status.
     written: Expectations,
     written_revisions: Expectations,
@@ -61,6 +63,7 @@ impl StatefulSetController {
             written_revisions: Expectations::default(),
             written_claims: Expectations::default(),
             own: Expectations::default(),
+            features: context.features.clone(),
         }
     }
 
@@ -83,7 +86,7 @@ impl StatefulSetController {
         let family = Family { parent: set, key, parents: self.api(key), children: api.clone(), written: &self.written_revisions };
         let known = family.claim(selector, &self.revisions).await?;
         let mut status = set.status.clone().unwrap_or_default();
-        let template = set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
+        let template = set.spec.template.clone();
         let wanted = history::current(set, &template, HASH_LABEL, status.collision_count, &known);
         if set.metadata.deletion_timestamp.is_some() && !matches!(wanted, Current::Known(_)) {
             // The garbage collector takes the revisions; a new one would only be in its way.
@@ -120,7 +123,14 @@ impl StatefulSetController {
             .flat_map(|ordinal| claims::templates(set).iter().map(move |template| claims::name(set, template, ordinal)))
             .filter_map(|name| Some((name.clone(), self.claims.get(Some(&key.namespace), &name)?)))
             .collect();
-        Ok(Snapshot { set: set.clone(), current: revision(current)?, update: revision(update)?, pods, claims })
+        Ok(Snapshot {
+            set: set.clone(),
+            current: revision(current)?,
+            update: revision(update)?,
+            pods,
+            claims,
+            features: self.features.clone(),
+        })
     }
 
     /// Events have upstream's texts (pkg/controller/statefulset/stateful_pod_control.go).
@@ -249,7 +259,7 @@ impl StatefulSetController {
             let name = history::name_of(revision);
             used.contains(name) || name == snapshot.current.name || name == snapshot.update.name
         };
-        let limit = snapshot.set.spec.as_ref().and_then(|spec| spec.revision_history_limit);
+        let limit = snapshot.set.spec.revision_history_limit;
         history::truncate(revisions, is_live, limit, &self.api(key), key, &self.written_revisions).await
     }
 
@@ -259,6 +269,10 @@ impl StatefulSetController {
             && self.written_claims.seen(key, &self.claims)
             && self.own.seen(key, &self.sets)
     }
+}
+
+fn selector(set: &StatefulSet) -> Option<Selector> {
+    Selector::from_label_selector(&set.spec.selector).ok()
 }
 
 impl Controller for StatefulSetController {
@@ -271,7 +285,7 @@ impl Controller for StatefulSetController {
     fn watch(&self, queue: &WorkQueue<ObjectKey>) {
         let sets = queue.clone();
         self.sets.on_change(move |delta| sets.add(client::key_of(&**delta.object())));
-        children::wake(queue, &self.sets, &self.pods, |set, pod| pod::ordinal(set, pod).is_some());
+        children::wake(queue, &self.sets, &self.pods, selector);
     }
 
     async fn synced(&self) {
@@ -291,7 +305,7 @@ impl Controller for StatefulSetController {
         if !self.is_up_to_date(key) {
             return Ok(Next::After(LOOK_AGAIN));
         }
-        let Some(selector) = set.spec.as_ref().and_then(|spec| Selector::from_label_selector(&spec.selector).ok()) else {
+        let Some(selector) = selector(&set) else {
             tracing::error!(%key, "the selector of the stateful set is not valid");
             return Ok(Next::Done);
         };
@@ -304,8 +318,8 @@ impl Controller for StatefulSetController {
         self.write_status(key, &set, plan::status(&snapshot, &plan, now)).await?;
         applied?;
         self.clean_up(key, &snapshot, &revisions).await?;
-        let min_ready = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
+        let min_ready = set.spec.min_ready_seconds.unwrap_or(0);
         let maturing = pods::next_available(&snapshot.pods, min_ready, now);
-        Ok(maturing.or(plan.look_again.then_some(LOOK_AGAIN)).into())
+        Ok(maturing.or(plan.look_again.then_some(LOOK_AGAIN)).map_or(Next::by_size(snapshot.pods.len()), Next::After))
     }
 }

@@ -9,14 +9,17 @@ use std::sync::Arc;
 use api::IntOrString;
 use api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetStatus};
 use api::core::v1::{PersistentVolumeClaim, Pod};
+use api::features::{Features, Gate};
 use client::known::KnownPod;
 use jiff::Timestamp;
 
 use super::claims;
 use super::pod::{self, Revision};
+use crate::changes;
 use crate::common::pods;
 
 pub struct Snapshot {
+    pub features: Features,
     pub set: Arc<StatefulSet>,
     /// What pods below the partition are made from, and all others.
     pub current: Revision,
@@ -67,16 +70,16 @@ pub fn plan(snapshot: &Snapshot, now: Timestamp) -> Plan {
 }
 
 fn min_ready(set: &StatefulSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
+    set.spec.min_ready_seconds.unwrap_or(0)
 }
 
 fn is_rolling(set: &StatefulSet) -> bool {
-    let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref()).and_then(|strategy| strategy.type_.as_deref());
+    let strategy = set.spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
     strategy != Some("OnDelete")
 }
 
 fn rolling(set: &StatefulSet) -> Option<&RollingUpdateStatefulSetStrategy> {
-    set.spec.as_ref()?.update_strategy.as_ref()?.rolling_update.as_ref().filter(|_| is_rolling(set))
+    set.spec.update_strategy.as_ref()?.rolling_update.as_ref().filter(|_| is_rolling(set))
 }
 
 struct View<'a> {
@@ -99,7 +102,7 @@ impl<'a> View<'a> {
         let places = wanted.map(|ordinal| (ordinal, by_ordinal.remove(&ordinal))).collect();
         let mut surplus: Vec<_> = by_ordinal.into_iter().collect();
         surplus.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
-        let ordered = set.spec.as_ref().and_then(|spec| spec.pod_management_policy.as_deref()) != Some("Parallel");
+        let ordered = set.spec.pod_management_policy.as_deref() != Some("Parallel");
         let partition = rolling(set).and_then(|rolling| rolling.partition).and_then(|number| usize::try_from(number).ok()).unwrap_or(0);
         Self { snapshot, now, ordered, partition, places, surplus }
     }
@@ -215,7 +218,8 @@ impl<'a> View<'a> {
         }
         let places = self.places.get(self.partition..).unwrap_or_default().iter().rev().map(|(_, place)| *place);
         let is_old = |pod: &KnownPod| pod::revision(pod) != Some(&self.snapshot.update.name);
-        let Some(limit) = rolling(&self.snapshot.set).and_then(|rolling| rolling.max_unavailable.as_ref()) else {
+        let limit = rolling(&self.snapshot.set).and_then(|rolling| rolling.max_unavailable.as_ref());
+        let Some(limit) = limit.filter(|_| self.snapshot.features.has(Gate::MaxUnavailableStatefulSet)) else {
             for place in places {
                 let Some(pod) = place.filter(|pod| !plan.deletes(pod)) else { return };
                 if is_old(pod) && !pods::is_terminating(pod) {
@@ -255,7 +259,8 @@ pub fn status(snapshot: &Snapshot, plan: &Plan, now: Timestamp) -> StatefulSetSt
         |revision: &Revision| count(&|pod| !pods::is_terminating(pod) && !plan.deletes(pod) && pod::revision(pod) == Some(&revision.name));
     let (replicas, ready_replicas, updated) = (count(&|_| true), count(&|pod| ready(pod)), of(&snapshot.update));
     let wanted = i32::try_from(pod::ordinals(set).len()).unwrap_or(i32::MAX);
-    let complete = is_rolling(set) && [replicas, ready_replicas, updated] == [wanted; 3];
+    let complete =
+        (is_rolling(set) || snapshot.features.includes(changes::ON_DELETE_COMPLETES)) && [replicas, ready_replicas, updated] == [wanted; 3];
     let current = if complete { &snapshot.update } else { &snapshot.current };
     let some = |number: i32| (number != 0).then_some(number);
     StatefulSetStatus {

@@ -29,9 +29,8 @@ pub fn ordinal(set: &StatefulSet, pod: &KnownPod) -> Option<i32> {
 
 /// The ordinals that the set wants pods for.
 pub fn ordinals(set: &StatefulSet) -> Range<i32> {
-    let spec = set.spec.as_ref();
-    let start = spec.and_then(|spec| spec.ordinals.as_ref()?.start).unwrap_or(0);
-    start..start.saturating_add(spec.and_then(|spec| spec.replicas).unwrap_or(1))
+    let start = set.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
+    start..start.saturating_add(set.spec.replicas.unwrap_or(1))
 }
 
 pub fn revision(pod: &KnownPod) -> Option<&str> {
@@ -56,7 +55,7 @@ pub fn new_pod(set: &StatefulSet, revision: &Revision, ordinal: i32) -> Pod {
     labels.insert(REVISION_HASH.into(), revision.name.clone());
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(name.clone());
-    spec.subdomain = set.spec.as_ref().and_then(|spec| spec.service_name.clone()).filter(|service| !service.is_empty());
+    spec.subdomain = set.spec.service_name.clone().filter(|service| !service.is_empty());
     let mut volumes: Vec<Volume> = claims::templates(set)
         .iter()
         .map(|claim| Volume {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api::features::Gate;
+use api::release::Release;
 use codec::Codec;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -10,6 +12,7 @@ use super::*;
 
 /// A cluster with one StatefulSet. Pods of the image `broken` never become ready.
 struct World {
+    features: Features,
     set: StatefulSet,
     revisions: Vec<Arc<ControllerRevision>>,
     pods: BTreeMap<String, KnownPod>,
@@ -30,7 +33,16 @@ impl World {
         let set =
             serde_json::from_value(json!({"metadata": {"name": "web", "uid": "set", "generation": 1}, "spec": whole})).expect("a set");
         let (revisions, pods, claims) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        Self { set, revisions, pods, claims, now: 1_000_000, uids: 0, steps: Vec::new() }
+        Self {
+            features: Features::default().with(Gate::MaxUnavailableStatefulSet, true),
+            set,
+            revisions,
+            pods,
+            claims,
+            now: 1_000_000,
+            uids: 0,
+            steps: Vec::new(),
+        }
     }
 
     fn change(&mut self, field: &str, value: Value) -> &mut Self {
@@ -49,7 +61,7 @@ impl World {
     fn reconcile(&mut self) -> bool {
         self.now += 1;
         let now = Timestamp::from_second(self.now).expect("in range");
-        let template = &self.set.spec.as_ref().unwrap().template;
+        let template = &self.set.spec.template;
         let update = match history::current(&self.set, template, HASH_LABEL, None, &self.revisions) {
             Current::Known(revision) => revision,
             Current::Raise(revision) | Current::Create(revision) => {
@@ -66,6 +78,7 @@ impl World {
             template: history::template_of(revision).expect("a template"),
         };
         let snapshot = Snapshot {
+            features: self.features.clone(),
             set: Arc::new(self.set.clone()),
             current: revision(current),
             update: revision(&update),
@@ -91,7 +104,7 @@ impl World {
             let name = new.pod.metadata.name.clone().unwrap();
             self.steps.push(format!("+{name}"));
             let is_up = |pod: &KnownPod| pods::is_ready(pod) && !pods::is_terminating(pod);
-            let ordered = self.set.spec.as_ref().unwrap().pod_management_policy.as_deref() != Some("Parallel");
+            let ordered = self.set.spec.pod_management_policy.as_deref() != Some("Parallel");
             assert!(!ordered || self.pods.range(..name.clone()).all(|(_, pod)| is_up(pod)), "out of order: {:?}", self.steps);
             // Controllers do not know the images of pods.
             let (mut known, image) = (KnownPod::from(&new.pod), new.pod.spec.as_ref().unwrap().containers[0].image.clone());
@@ -162,7 +175,7 @@ fn pods_come_and_go_in_order() {
     assert_eq!(world.change("replicas", json!(1)).settle(1), "-web-2 -web-1");
     assert_eq!(world.claims.len(), 3, "claims stay");
     assert_eq!(world.change("replicas", json!(2)).settle(1), "+web-1");
-    world.set.spec.as_mut().unwrap().ordinals = Some(api::apps::v1::StatefulSetOrdinals { start: Some(1) });
+    world.set.spec.ordinals = Some(api::apps::v1::StatefulSetOrdinals { start: Some(1) });
     assert_eq!(world.settle(1), "+web-2 -web-0");
 }
 
@@ -196,7 +209,7 @@ fn updates_go_from_the_top_to_the_partition_and_back() {
     assert_eq!(world.settle(2), "-web-1 +web-1 -web-0 +web-0");
     assert_eq!(world.status().current_revision, world.status().update_revision);
     assert_eq!(world.image("one").settle(2), "-web-2 +web-2 -web-1 +web-1 -web-0 +web-0");
-    assert_eq!(world.revisions.iter().map(|revision| revision.revision).collect::<Vec<_>>(), [2, 3], "rolled back to the first one");
+    assert_eq!(world.revisions.iter().filter_map(|revision| revision.revision).collect::<Vec<_>>(), [2, 3], "rolled back to the first one");
 }
 
 #[test]
@@ -331,12 +344,35 @@ fn whatever_happens_it_ends_as_asked() {
             }
         }
         world.change("updateStrategy/rollingUpdate/partition", json!(0)).settle(0);
-        let wanted = world.set.spec.as_ref().and_then(|spec| spec.replicas).unwrap();
+        let wanted = world.set.spec.replicas.unwrap();
         let names: Vec<_> = (0..wanted).map(|ordinal| format!("web-{ordinal}")).collect();
         assert_eq!(world.pods.keys().cloned().collect::<Vec<_>>(), names, "seed {seed}");
-        let image = world.set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()?.containers[0].image.as_deref()).unwrap();
+        let image = world.set.spec.template.spec.as_ref().and_then(|spec| spec.containers[0].image.as_deref()).unwrap();
         assert!(world.pods.values().all(|pod| World::image_of(pod) == image), "seed {seed}: {} of {image}", world.images());
         let status = world.status();
         assert_eq!((status.replicas, status.current_revision), (wanted, status.update_revision), "seed {seed}");
+    }
+}
+
+#[test]
+fn max_unavailable_needs_its_gate() {
+    for (release, steps) in [(36, "-web-3 +web-3"), (37, "-web-3 -web-2")] {
+        let mut world = World::new(4, json!({"updateStrategy": {"rollingUpdate": {"partition": 0, "maxUnavailable": 2}}}));
+        world.features = Features::of(Release::of(release));
+        world.settle(0);
+        assert!(world.image("two").settle(2).starts_with(steps));
+    }
+}
+
+#[test]
+fn on_delete_completes_an_update_in_newer_releases() {
+    for (release, completes) in [(36, false), (37, true)] {
+        let mut world = World::new(1, json!({"updateStrategy": {"type": "OnDelete"}}));
+        world.features = Features::of(Release::of(release));
+        world.settle(0);
+        world.image("two").pods.clear();
+        world.settle(0);
+        let status = world.set.status.unwrap();
+        assert_eq!(status.current_revision == status.update_revision, completes);
     }
 }

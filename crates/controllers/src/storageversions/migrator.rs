@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use api::meta::v1::{Condition, Time};
 use api::storagemigration::v1beta1::StorageVersionMigration;
-use client::{Api, Client, Informer, WorkQueue};
+use client::{Api, Client, Informer, ResourceExt, WorkQueue};
 use jiff::Timestamp;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
+use super::definition;
+use crate::changes;
 use crate::common::discovery::{self, Resource};
 use crate::context::Context;
-use crate::frame::{Controller, Error, Next, Result, text};
+use crate::frame::{Controller, Error, Next, Result};
 
 const MANAGER: &str = "storage-version-migrator-controller";
 /// A resource that was defined just now may not be served yet.
@@ -26,6 +28,7 @@ const FAILED: (&str, &str) = ("Failed", "StorageVersionMigrationFailed");
 pub struct Migrator {
     migrations: Informer<StorageVersionMigration>,
     client: Client,
+    updates_definitions: bool,
 }
 
 /// With the condition on, and `Running` off when the work has ended.
@@ -53,7 +56,11 @@ fn is_over(migration: &StorageVersionMigration) -> bool {
 
 impl Migrator {
     pub fn new(context: &Context) -> Self {
-        Self { migrations: context.informer(), client: context.client(MANAGER) }
+        Self {
+            migrations: context.informer(),
+            client: context.client(MANAGER),
+            updates_definitions: context.features.includes(changes::MIGRATION_UPDATES_CRD),
+        }
     }
 
     async fn report(&self, migration: StorageVersionMigration, to: (&str, &str), message: &str) -> Result<StorageVersionMigration> {
@@ -73,11 +80,10 @@ impl Migrator {
             for object in list.items {
                 let meta = object.metadata;
                 let (name, namespace) = (meta.name.unwrap_or_default(), meta.namespace.unwrap_or_default());
-                let same = json!({ "apiVersion": resource.api.api_version, "kind": resource.api.kind,
-                    "metadata": { "name": name, "uid": meta.uid, "resourceVersion": meta.resource_version } });
-                let (api, params, same) =
-                    (resource.in_namespace(&self.client, &namespace), PatchParams::apply(MANAGER), Patch::Apply(same));
-                let written = api.patch(&name, &params, &same).await.map_err(Error::from);
+                // Applying it would need the permission to create an object that has been deleted meanwhile.
+                let same = Patch::Merge(json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}}));
+                let written =
+                    resource.in_namespace(&self.client, &namespace).patch(&name, &PatchParams::default(), &same).await.map_err(Error::from);
                 match written {
                     Err(error) if !error.is_conflict() && !error.is_not_found() => return Err(error),
                     _ => {}
@@ -90,7 +96,7 @@ impl Migrator {
         }
     }
 
-    async fn migrate(&self, migration: StorageVersionMigration) -> Result<Next> {
+    async fn migrate(&self, mut migration: StorageVersionMigration) -> Result<Next> {
         let wanted = &migration.spec.as_ref().map(|spec| spec.resource.clone()).unwrap_or_default();
         let known = discovery::resources(&self.client).await?;
         let Some(resource) = known.iter().find(|known| known.api.group == wanted.group && known.api.plural == wanted.resource) else {
@@ -101,14 +107,27 @@ impl Migrator {
             self.report(migration, FAILED, "resource not found").await?;
             return Ok(Next::Done);
         };
+        let status = migration.status.get_or_insert_default();
+        if status.resource_version.is_none() && resource.can("list") {
+            status.resource_version =
+                resource.everywhere(&self.client).list(&ListParams::default().limit(1)).await?.metadata.resource_version;
+        }
         let migration = self.report(migration, RUNNING, "").await?;
-        match self.rewrite(resource).await {
-            Ok(()) => self.report(migration, SUCCEEDED, "").await?,
-            Err(Error::Api(error)) => {
-                self.report(migration, FAILED, &format!("migration encountered unhandled error: {}", text(&error))).await?
-            }
-            Err(error) => return Err(error),
+        let definition = match self.updates_definitions {
+            true => definition::begin(&self.client, &resource.title(), &migration.name_any()).await?,
+            false => None,
         };
+        let (end, message) = match self.rewrite(resource).await {
+            Ok(()) => (SUCCEEDED, String::new()),
+            Err(Error::Api(kube::Error::Api(status))) if !matches!(status.code, 410 | 429 | 500..) => {
+                (FAILED, format!("migration encountered unhandled error: {}", status.message))
+            }
+            Err(transient) => return Err(transient),
+        };
+        if let Some(before) = definition {
+            definition::finish(&self.client, &before, end == SUCCEEDED).await?;
+        }
+        self.report(migration, end, &message).await?;
         Ok(Next::Done)
     }
 }
@@ -123,7 +142,8 @@ impl Controller for Migrator {
     fn watch(&self, queue: &WorkQueue<String>) {
         let on = queue.clone();
         self.migrations.on_change(move |delta| {
-            if delta.current().is_some_and(|migration| !is_over(migration)) {
+            // The spec is immutable, and a status update of our own must not cut a retry's backoff short.
+            if delta.old().is_none() && delta.current().is_some_and(|migration| !is_over(migration)) {
                 on.add(delta.object().metadata.name.clone().unwrap_or_default());
             }
         });

@@ -14,6 +14,9 @@ const SETTINGS: Settings = Settings {
     tolerance: 0.1,
     cpu_initialization: Duration::from_secs(300),
     readiness_delay: Duration::from_secs(30),
+    has_own_tolerances: true,
+    reports_generation: false,
+    reports_nonzero_scale: false,
 };
 
 fn now() -> Timestamp {
@@ -88,11 +91,11 @@ fn a_busy_target_grows() {
     );
     let metric = &planned.status.current_metrics.as_ref().unwrap()[0].resource.as_ref().unwrap().current;
     assert_eq!((metric.average_utilization, metric.average_value.as_ref().unwrap().0.as_str()), (Some(90), "900m"));
-    let done = settle(planned.clone(), Ok(()), &case.hpa, now());
+    let done = settle(planned.clone(), Ok(()), &case.hpa, &SETTINGS, now());
     assert_eq!((done.status.current_replicas, done.status.desired_replicas, done.status.last_scale_time.is_some()), (Some(2), 4, true));
     assert_eq!(done.notes, [Note { kind: EventType::Normal, reason: "SuccessfulRescale", text: format!("New size: 4; reason: {why}") }]);
     assert_eq!(conditions(&done)[0], "AbleToScale True SucceededRescale");
-    let failed = settle(planned, Err("no".into()), &case.hpa, now());
+    let failed = settle(planned, Err("no".into()), &case.hpa, &SETTINGS, now());
     assert_eq!(failed.notes[0].text, format!("New size: 4; reason: {why}; error: no"));
     assert_eq!((conditions(&failed)[0].as_str(), failed.status.desired_replicas), ("AbleToScale False FailedUpdateScale", 0));
 }
@@ -208,8 +211,8 @@ fn scales_to_zero_and_back() {
         assert_eq!([next(1, 0), next(0, 0), next(0, 20)].map(|case| to(&case.plan())), [Some(0), None, Some(2)]);
         assert!(!is_marked(&next(1, 10).plan()), "the load returned before the rescale");
         let busy = next(0, 20);
-        assert!(is_marked(&settle(busy.plan(), Err("refused".into()), &busy.hpa, now())));
-        assert!(!is_marked(&settle(busy.plan(), Ok(()), &busy.hpa, now())));
+        assert!(is_marked(&settle(busy.plan(), Err("refused".into()), &busy.hpa, &SETTINGS, now())));
+        assert!(!is_marked(&settle(busy.plan(), Ok(()), &busy.hpa, &SETTINGS, now())));
 
         let mut raised = next(0, 0);
         raised.hpa.spec.min_replicas = Some(3);
