@@ -26,6 +26,8 @@ pub enum Price {
     In,
     Contains,
     Regex,
+    /// Upstream estimates `matches(text, pattern)` as one step, unlike the method. A run still pays for the search.
+    GlobalRegex,
     Replace,
     Split,
     Join,
@@ -118,7 +120,7 @@ impl Price {
             Self::In if matches!(args[1], Value::List(_)) => size(1),
             Self::In => 1,
             Self::Contains => read(size(0)).saturating_mul(read(size(1))),
-            Self::Regex => regex(size(0), size(1)),
+            Self::Regex | Self::GlobalRegex => regex(size(0), size(1)),
             Self::Replace | Self::Split => read(size(0).saturating_mul(2)),
             Self::Join | Self::Traverse => args.first().map_or(0, traverse),
             Self::Copy => 1 + size(0) / 10,
@@ -143,13 +145,13 @@ impl Price {
         let first = args.first().map_or(Size::ONE, |arg| arg.size);
         let second = args.get(1).map_or(Size::ONE, |arg| arg.size);
         match self {
-            Self::One => (1, usual),
+            Self::One | Self::GlobalRegex => (1, usual),
             Self::Affix => (read(size(1)), usual),
             Self::Print => (1, Size::up_to(if long(0) { size(0) } else { 64 })),
             Self::Same => (1, first),
             Self::Fixed(cost) => (cost, usual),
             Self::Text(times) => (read(size(0).saturating_mul(times)), usual),
-            Self::Kept(times) => (read(size(0).saturating_mul(times)), Size::up_to(size(0))),
+            Self::Kept(times) => (read(size(0).saturating_mul(times)), first),
             Self::Equal => (read(size(0).min(size(1))), usual),
             Self::Order => (if long(0) { read(size(0).min(size(1))) } else { 1 }, usual),
             Self::Sum => {

@@ -17,6 +17,7 @@ const LONGEST: usize = 100_000;
 pub struct Env {
     variables: Vec<(String, Bounded)>,
     constructed: Vec<(String, Type)>,
+    hidden: Vec<&'static str>,
 }
 
 /// A compiled expression. Any number of threads may run it.
@@ -40,6 +41,17 @@ impl Env {
     pub fn with(mut self, name: impl Into<String>, value: impl Into<Bounded>) -> Self {
         self.declare(name, value);
         self
+    }
+
+    /// Treats these functions as undeclared.
+    #[must_use]
+    pub fn without(mut self, functions: &[&'static str]) -> Self {
+        self.hidden.extend(functions);
+        self
+    }
+
+    pub(crate) fn hides(&self, function: &str) -> bool {
+        self.hidden.contains(&function)
     }
 
     pub fn declare(&mut self, name: impl Into<String>, value: impl Into<Bounded>) {

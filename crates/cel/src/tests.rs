@@ -235,6 +235,7 @@ fn runs_cost_what_upstream_says() {
 fn sizes_bound_the_estimate() {
     let estimate = |source: &str| Env::default().with("self", typed()).compile(source).unwrap().estimate();
     assert_eq!(estimate("self.val1.startsWith('a')"), 3);
+    assert_eq!(estimate("matches(url(self.val1).getEscapedPath(), '^/files/')"), estimate("url(self.val1).getEscapedPath()") + 1);
     assert_eq!(estimate("'at most ' + string(self.map['a']) == 'x'"), 13);
     assert_eq!(estimate("self.val1 + 'abcde' == 'x'"), 6);
     assert_eq!(estimate("self.set.all(x, x == 'a')"), u64::MAX);
@@ -355,4 +356,13 @@ fn empty_literals_take_their_type_from_the_context() {
     ] {
         assert_eq!(Env::default().compile(source).unwrap().ty().to_string(), expected, "{source}");
     }
+}
+
+#[test]
+fn includes_takes_lists_and_single_values() {
+    let source = "[1, 2].includes(2) && ![1].includes(3) && 'a'.includes('a') && !'ab'.includes('a')";
+    let program = Env::default().compile(source).unwrap();
+    let scope: &[Value<'_>] = &[];
+    assert!(matches!(program.run(&scope, 100).value, Ok(Value::Bool(true))));
+    assert!(Env::default().without(&["includes"]).compile(source).is_err());
 }

@@ -28,6 +28,9 @@ impl Checker<'_> {
     }
 
     pub(super) fn fold(&mut self, at: usize, fold: &Fold) -> Typed {
+        if matches!(fold.kind, FoldKind::Sort) && self.env.hides("sortBy") {
+            return self.fault(at, "undeclared reference to 'sortBy' (in container '')");
+        }
         let range = self.expr(&fold.range);
         let bound = self.bound(fold.range.at, fold, &range);
         let depth = self.locals.len();

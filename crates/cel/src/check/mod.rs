@@ -276,7 +276,7 @@ impl Checker<'_> {
 
     fn function(&mut self, at: usize, name: &str, mut args: Vec<Typed>, is_method: bool) -> Typed {
         let all = functions::named(name);
-        if all.is_empty() {
+        if all.is_empty() || self.env.hides(name) {
             return self.fault(at, format!("undeclared reference to '{name}' (in container '')"));
         }
         let mut choices: Vec<&'static Overload> = Vec::new();

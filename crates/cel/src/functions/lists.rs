@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::value::{List, Value};
 
 pub const ALL: &[Entry] = &[
+    entry("includes", &["dyn.(dyn) bool"], includes, Price::Traverse),
     entry("isSorted", &["list<A>.() bool"], is_sorted, Price::Traverse),
     entry("sum", &["list<int>.() int"], |args| sum(args, Value::Int(0)), Price::Traverse),
     entry("sum", &["list<uint>.() uint"], |args| sum(args, Value::Uint(0)), Price::Traverse),
@@ -179,4 +180,12 @@ fn contains(all: &[Value<'_>], some: &[Value<'_>]) -> bool {
 
 fn intersects(a: &[Value<'_>], b: &[Value<'_>]) -> bool {
     a.iter().any(|item| b.iter().any(|other| other.is_equal(item)))
+}
+
+/// A single value counts as a list of one.
+fn includes<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
+    Ok(Value::Bool(match &args[0] {
+        Value::List(list) => list.iter().any(|item| item.is_equal(&args[1])),
+        single => single.is_equal(&args[1]),
+    }))
 }

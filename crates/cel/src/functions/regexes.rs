@@ -10,12 +10,8 @@ use crate::error::Error;
 use crate::value::Value;
 
 pub const ALL: &[Entry] = &[
-    entry(
-        "matches",
-        &["string.(string) bool", "(string, string) bool"],
-        |args| Ok(Value::Bool(pattern(args)?.is_match(text(args, 0)?))),
-        Price::Regex,
-    ),
+    entry("matches", &["string.(string) bool"], matches, Price::Regex),
+    entry("matches", &["(string, string) bool"], matches, Price::GlobalRegex),
     entry("find", &["string.(string) string"], find, Price::Regex),
     entry("findAll", &["string.(string) list<string>", "string.(string, int) list<string>"], find_all, Price::Regex),
 ];
@@ -34,6 +30,10 @@ fn pattern<'v>(args: &'v [Value<'_>]) -> Result<Cow<'v, Regex>, Error> {
         Value::Pattern(regex) => Ok(Cow::Borrowed(regex)),
         _ => compile(text(args, 1)?).map(Cow::Owned),
     }
+}
+
+fn matches<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
+    Ok(Value::Bool(pattern(args)?.is_match(text(args, 0)?)))
 }
 
 fn find<'a>(args: &[Value<'a>]) -> Result<Value<'a>, Error> {
