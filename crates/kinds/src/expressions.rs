@@ -3,9 +3,11 @@
 
 use std::sync::LazyLock;
 
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path};
 use cel::{Env, Field, Program, Type};
 
+use crate::changes;
 use crate::custom;
 use crate::facts::{Shape, Special, TypeId};
 use crate::row::Row;
@@ -32,7 +34,7 @@ pub struct Names {
     pub authorizer: bool,
 }
 
-fn fields(list: impl IntoIterator<Item = (&'static str, Type)>) -> Vec<(String, Field)> {
+pub(crate) fn fields(list: impl IntoIterator<Item = (&'static str, Type)>) -> Vec<(String, Field)> {
     list.into_iter()
         .map(|(name, ty)| (name.to_owned(), Field { json: if name == "UID" { "uid" } else { name }.to_owned(), value: ty.into() }))
         .collect()
@@ -190,4 +192,17 @@ pub fn check(errors: &mut FieldErrors, path: &Path, env: &Env, source: &str, wan
     {
         errors.invalid(path, source, &detail);
     }
+}
+
+/// Hides the functions that a new expression may not call yet. Stored expressions may call all.
+pub(crate) fn for_new(env: Env, features: &Features) -> Env {
+    for_new_selector(env, features).without(&["includes"])
+}
+
+/// The same for a device selector, which gets `includes` with list attributes.
+pub(crate) fn for_new_selector(mut env: Env, features: &Features) -> Env {
+    if !features.includes(changes::CEL_LIST_EXTENSIONS) {
+        env = env.without(&["distinct", "flatten", "lists.range", "reverse", "slice", "sort", "sortBy"]);
+    }
+    if features.has(Gate::DRAListTypeAttributes) { env } else { env.without(&["includes"]) }
 }

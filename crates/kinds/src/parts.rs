@@ -59,10 +59,13 @@ pub fn of(info: &KindInfo, part: &str) -> Part {
         ("certificates.k8s.io", "certificatesigningrequests", "") => (Kept::Nothing, &["spec", "status"]),
         ("certificates.k8s.io", "certificatesigningrequests", "status") => (Kept::Nothing, &["spec", "status.conditions"]),
         ("certificates.k8s.io", _, "approval") => (Kept::Nothing, &["spec", "status.certificate"]),
-        ("resource.k8s.io", "resourceclaims", "status") => (Kept::All, &["spec"]),
+        ("resource.k8s.io", "resourceclaims" | "devicetaintrules", "status") | ("networking.k8s.io", "servicecidrs", "status") => {
+            (Kept::All, &["spec"])
+        }
         ("admissionregistration.k8s.io", "validatingadmissionpolicies", "status")
         | ("apiregistration.k8s.io", "apiservices", "status")
-        | ("flowcontrol.apiserver.k8s.io", _, "status")
+        | ("flowcontrol.apiserver.k8s.io" | "scheduling.k8s.io" | "lifecycle.k8s.io", _, "status")
+        | ("certificates.k8s.io", "podcertificaterequests", "status")
         | ("storage.k8s.io", "volumeattachments", "status") => (Kept::All, &["spec", "metadata"]),
         (_, _, "status") => (Kept::Nothing, &["spec"]),
         (_, _, "") if info.subresources.iter().any(|known| known.name == "status") => (Kept::Nothing, &["status"]),
@@ -79,11 +82,15 @@ mod tests {
     const KEPT: &[(&str, Kept)] = &[
         ("apiservices.apiregistration.k8s.io", Kept::All),
         ("certificatesigningrequests.certificates.k8s.io", Kept::Nothing),
+        ("compositepodgroups.scheduling.k8s.io", Kept::All),
         ("cronjobs.batch", Kept::Nothing),
+        ("csinodes.storage.k8s.io", Kept::Nothing),
         ("customresourcedefinitions.apiextensions.k8s.io", Kept::Nothing),
         ("daemonsets.apps", Kept::Nothing),
         ("deployments.apps", Kept::Labels),
-        ("devicetaintrules.resource.k8s.io", Kept::Nothing),
+        ("devicetaintrules.resource.k8s.io", Kept::All),
+        ("evictionrequests.lifecycle.k8s.io", Kept::All),
+        ("evictions.lifecycle.k8s.io", Kept::All),
         ("flowschemas.flowcontrol.apiserver.k8s.io", Kept::All),
         ("horizontalpodautoscalers.autoscaling", Kept::Nothing),
         ("ingresses.networking.k8s.io", Kept::Nothing),
@@ -92,9 +99,9 @@ mod tests {
         ("nodes.", Kept::Nothing),
         ("persistentvolumeclaims.", Kept::Nothing),
         ("persistentvolumes.", Kept::Nothing),
-        ("podcertificaterequests.certificates.k8s.io", Kept::Nothing),
+        ("podcertificaterequests.certificates.k8s.io", Kept::All),
         ("poddisruptionbudgets.policy", Kept::Nothing),
-        ("podgroups.scheduling.k8s.io", Kept::Nothing),
+        ("podgroups.scheduling.k8s.io", Kept::All),
         ("pods.", Kept::Owners),
         ("prioritylevelconfigurations.flowcontrol.apiserver.k8s.io", Kept::All),
         ("replicasets.apps", Kept::Nothing),
@@ -102,7 +109,7 @@ mod tests {
         ("resourceclaims.resource.k8s.io", Kept::All),
         ("resourcepoolstatusrequests.resource.k8s.io", Kept::Nothing),
         ("resourcequotas.", Kept::Nothing),
-        ("servicecidrs.networking.k8s.io", Kept::Nothing),
+        ("servicecidrs.networking.k8s.io", Kept::All),
         ("services.", Kept::Nothing),
         ("statefulsets.apps", Kept::Nothing),
         ("storageversionmigrations.storagemigration.k8s.io", Kept::Nothing),

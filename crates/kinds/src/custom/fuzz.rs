@@ -197,7 +197,7 @@ pub fn schema(data: &[u8]) {
     assert!(is_within(&pruned, &object), "defaults only come where nothing is: {schema}");
     applies(&mut choices);
     let mut errors = FieldErrors::default();
-    rules::check(&mut errors, &Path::new("schema"), &schema);
+    rules::check(&mut errors, &Path::new("schema"), &schema, &Default::default());
     validate::validate(&Path::default(), &object, &schema, &mut errors);
     if let Some(compiled) = Rules::new(&schema) {
         rules::run(&compiled, &object, Some(&old), &mut errors);

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::FieldErrors;
+use api::features::Features;
 use api::meta::v1::{ObjectMeta, Time};
 use codec::Codec;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -327,7 +328,7 @@ impl Row for CustomRow {
         Ok(Box::new(self.object(value.clone())?))
     }
 
-    fn default_fields(&self, object: &mut dyn Object) {
+    fn default_fields(&self, object: &mut dyn Object, _: &Features) {
         let object = custom_mut(object);
         let mut fields = Value::Object(std::mem::take(&mut object.fields));
         structure::default(&mut fields, &self.own().structural);
@@ -336,30 +337,30 @@ impl Row for CustomRow {
         }
     }
 
-    fn prepare_create(&self, object: &mut dyn Object) {
+    fn prepare_create(&self, object: &mut dyn Object, _: &Features) {
         if self.has_status {
             custom_mut(object).fields.remove("status");
         }
     }
 
-    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object) {
+    fn prepare_update(&self, object: &mut dyn Object, old: &dyn Object, _: &Features) {
         if self.has_status {
             keep(custom_mut(object), custom(old), "status");
         }
     }
 
-    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object) {
+    fn prepare_status_update(&self, object: &mut dyn Object, old: &dyn Object, _: &Features) {
         let object = custom_mut(object);
         let mut wanted = custom(old).clone();
         keep(&mut wanted, object, "status");
         *object = wanted;
     }
 
-    fn prepare_part(&self, _object: &mut dyn Object, _part: &str, _old: &dyn Object) {}
+    fn prepare_part(&self, _object: &mut dyn Object, _part: &str, _old: &dyn Object, _: &Features) {}
 
     fn prepare_delete(&self, _object: &mut dyn Object, _now: &Time) {}
 
-    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors) {
+    fn validate(&self, object: &dyn Object, errors: &mut FieldErrors, _: &Features) {
         let names = json!({"name": object.meta().name, "generateName": object.meta().generate_name});
         for (field, schema) in
             self.own().metadata["properties"].as_object().into_iter().flatten().filter(|(field, _)| !names[field].is_null())
@@ -369,26 +370,26 @@ impl Row for CustomRow {
         validate::validate(&api::Path::default(), &self.content(object), &self.own().structural, errors);
     }
 
-    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+    fn validate_again(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, _: &Features) {
         validate::changed(&api::Path::default(), &self.content(object), Some(&self.content(old)), &self.own().structural, errors);
     }
 
-    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors) {
+    fn validate_create(&self, object: &dyn Object, errors: &mut FieldErrors, _: &Features) {
         self.judge(object, None, errors);
     }
 
-    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+    fn validate_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, _: &Features) {
         self.judge(object, Some(old), errors);
     }
 
-    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, _: &Features) {
         if let (Some(status), Some(schema)) = (custom(object).fields.get("status"), self.own().structural["properties"].get("status")) {
             validate::changed(&api::Path::new("status"), status, custom(old).fields.get("status"), schema, errors);
         }
         self.judge(object, Some(old), errors);
     }
 
-    fn validate_part(&self, object: &dyn Object, _part: &str, old: &dyn Object, errors: &mut FieldErrors) {
+    fn validate_part(&self, object: &dyn Object, _part: &str, old: &dyn Object, errors: &mut FieldErrors, _: &Features) {
         self.judge(object, Some(old), errors);
     }
 
@@ -417,7 +418,7 @@ impl Row for CustomRow {
             .collect())
     }
 
-    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>) -> Vec<String> {
+    fn warnings(&self, object: &dyn Object, old: Option<&dyn Object>, _: &Features) -> Vec<String> {
         let had: std::collections::HashSet<&String> = old.iter().flat_map(|old| old.meta().finalizers.iter().flatten()).collect();
         let is_plain = |name: &&String| !name.contains('/') && !matches!(name.as_str(), "orphan" | "foregroundDeletion" | "kubernetes");
         let warning = |name: &String| {

@@ -1,5 +1,6 @@
 //! A definition as rows: what they do to objects, and how clients see their schemas.
 
+use api::features::Features;
 use serde_json::json;
 
 use super::*;
@@ -35,13 +36,13 @@ fn a_version_is_a_row() {
     assert_eq!((info.storage_prefix, info.schema), ("stable.example.com/crontabs", "com.example.stable.v1.CronTab"));
     let mut object =
         row.from_value(&json!({"metadata": {"name": "a"}, "spec": {"cronSpec": "x", "no": 1}, "status": {"replicas": 3}})).unwrap();
-    row.default_fields(object.as_mut());
-    row.prepare_create(object.as_mut());
+    row.default_fields(object.as_mut(), &Features::default());
+    row.prepare_create(object.as_mut(), &Features::default());
     let expected = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "a"},
         "spec": {"cronSpec": "x", "replicas": 1}});
     assert_eq!(object.to_value(), expected);
     let mut errors = FieldErrors::default();
-    row.validate(object.as_ref(), &mut errors);
+    row.validate(object.as_ref(), &mut errors, &Features::default());
     assert!(errors.is_empty(), "{errors:?}");
     assert_eq!(row.cells(object.as_ref(), jiff::Timestamp::UNIX_EPOCH), [json!("a"), json!("x"), json!(1)]);
 }
@@ -54,11 +55,11 @@ fn status_and_the_rest_are_written_apart() {
     };
     let old = object(1, 1);
     let mut main = object(2, 2);
-    row.prepare_update(main.as_mut(), old.as_ref());
+    row.prepare_update(main.as_mut(), old.as_ref(), &Features::default());
     assert_eq!(main.to_value(), object(2, 1).to_value());
     assert!(row.spec_changed(main.as_ref(), old.as_ref()));
     let mut status = object(2, 2);
-    row.prepare_status_update(status.as_mut(), old.as_ref());
+    row.prepare_status_update(status.as_mut(), old.as_ref(), &Features::default());
     assert_eq!(status.to_value(), object(1, 2).to_value());
     assert!(!row.spec_changed(status.as_ref(), old.as_ref()));
 }
@@ -67,14 +68,15 @@ fn status_and_the_rest_are_written_apart() {
 fn schemas_are_in_openapi() {
     let rows = rows_of(&definition());
     let row: &dyn Row = &*rows[0].0;
-    let document: Value = serde_json::from_slice(&crate::openapi::v3(&[row], "stable.example.com", "v1").unwrap()).unwrap();
+    let document: Value =
+        serde_json::from_slice(&crate::openapi::v3(&[row], "stable.example.com", "v1", &Features::default()).unwrap()).unwrap();
     let schema = &document["components"]["schemas"]["com.example.stable.v1.CronTab"];
     assert_eq!(schema["properties"]["spec"]["properties"]["cronSpec"]["type"], "string");
     assert!(schema["properties"]["metadata"]["description"].as_str().unwrap().starts_with("Standard object's metadata."));
     assert_eq!(schema["x-kubernetes-group-version-kind"][0]["kind"], "CronTab");
     let patch = &document["paths"]["/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}"]["patch"]["requestBody"]["content"];
     assert!(patch["application/merge-patch+json"].is_object() && patch["application/strategic-merge-patch+json"].is_null(), "{patch}");
-    assert!(!crate::openapi::v2_protobuf(&crate::openapi::v2(&[row])).is_empty());
+    assert!(!crate::openapi::v2_protobuf(&crate::openapi::v2(&[row], &Features::default())).is_empty());
 }
 
 /// A version with status and scale, and the errors of a write of `part` to it.
@@ -86,8 +88,8 @@ fn refusals(properties: Value) -> impl Fn(&str, Option<Value>, Value) -> Vec<Str
     move |part, old, new| {
         let (mut errors, new) = (FieldErrors::default(), row.from_value(&new).unwrap());
         match old.map(|old| row.from_value(&old).unwrap()) {
-            None => crate::validation::created(&*row, &*new, &mut errors),
-            Some(old) => crate::validation::changed(&*row, part, &*new, &*old, &mut errors),
+            None => crate::validation::created(&*row, &*new, &mut errors, &Features::default()),
+            Some(old) => crate::validation::changed(&*row, part, &*new, &*old, &mut errors, &Features::default()),
         }
         errors.0.iter().map(|error| error.path.to_string()).collect()
     }
@@ -145,8 +147,8 @@ fn whole_numbers_lose_their_point_and_new_finalizers_should_have_a_path() {
     assert_eq!(object.to_value()["spec"].to_string(), "[1,1000,1.5]");
     let expected = "metadata.finalizers: \"a.b\": prefer a domain-qualified finalizer name including a path (/) to avoid accidental \
                     conflicts with other finalizer writers";
-    assert_eq!(row.warnings(&*object, None), [expected]);
-    assert!(row.warnings(&*object, Some(&*object)).is_empty());
+    assert_eq!(row.warnings(&*object, None, &Features::default()), [expected]);
+    assert!(row.warnings(&*object, Some(&*object), &Features::default()).is_empty());
 }
 
 #[test]

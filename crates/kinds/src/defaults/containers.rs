@@ -29,6 +29,7 @@ pub fn ephemeral(container: &mut EphemeralContainer) {
     set_text(&mut container.termination_message_policy, "File");
     container.resources.get_or_insert_default();
     env(container.env.as_deref_mut());
+    ports(container.ports.as_deref_mut());
 }
 
 /// Images whose tag moves are pulled each time.
@@ -37,7 +38,9 @@ pub fn pull_policy(image: &str) -> &'static str {
         true => image.split('@').next().and_then(tag) == Some("latest"),
         false => tag(image).is_none_or(|tag| tag == "latest"),
     };
-    if is_latest && is_name(image) { "Always" } else { "IfNotPresent" }
+    // An image ID is not a name.
+    let is_id = image.len() == 64 && image.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_latest && is_name(image) && !is_id && !image.starts_with('/') { "Always" } else { "IfNotPresent" }
 }
 
 /// Whether it can be an image's name. A placeholder like `IMAGE` is not, and its policy stays when the real name comes.

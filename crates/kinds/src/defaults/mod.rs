@@ -44,3 +44,11 @@ pub fn pod_template(template: &mut PodTemplateSpec) {
     template.metadata.get_or_insert_default();
     pod_spec::pod_spec(template.spec.get_or_insert_default());
 }
+
+/// For kinds whose generation does not start at 1, or depends on a gate.
+pub fn next_generation(meta: &mut api::meta::v1::ObjectMeta) {
+    meta.generation = Some(meta.generation.unwrap_or(0).saturating_add(1));
+}
+
+#[cfg(test)]
+mod tests;

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use api::core::v1::{Container, PodSpec};
+use api::features::{Features, Gate};
 use api::{Quantity, quantity};
 
 use super::{containers, resource_list, set, set_text, volumes};
 use crate::validation::pod_resources;
+use crate::validation::resources::is_huge_page;
 
 /// What Pods and templates have in common.
 pub fn pod_spec(spec: &mut PodSpec) {
@@ -33,7 +35,7 @@ pub fn pod_spec(spec: &mut PodSpec) {
 }
 
 /// What only Pods get: what is not set here follows the node or the namespace at creation.
-pub fn pod(spec: &mut PodSpec) {
+pub fn pod(spec: &mut PodSpec, features: &Features) {
     set(&mut spec.enable_service_links, true);
     if spec.host_network == Some(true) {
         host_ports(&mut spec.containers);
@@ -44,7 +46,9 @@ pub fn pod(spec: &mut PodSpec) {
             requests_from_limits(resources.limits.as_ref(), &mut resources.requests);
         }
     }
-    pod_requests(spec);
+    if !features.has(Gate::PodLevelResourcesFixDefaulting) {
+        pod_requests(spec);
+    }
 }
 
 /// The old name of the field and the new one always say the same (pkg/apis/core/v1/conversion.go).
@@ -81,20 +85,47 @@ fn requests_from_limits(limits: Option<&ResourceList>, requests: &mut Option<Res
 /// Requests of the pod as a whole, where it has limits: what its containers need at once, else the limit (KEP-2837).
 fn pod_requests(spec: &mut PodSpec) {
     let Some(limits) = spec.resources.as_ref().and_then(|resources| resources.limits.clone()) else { return };
-    for (name, limit) in limits {
+    for (name, limit) in limits.into_iter().filter(|(name, _)| is_huge_page(name) || name == "cpu" || name == "memory") {
         pod_request(spec, &name, Some(limit));
     }
 }
 
-/// A pod with any limit of its own also requests what it does not limit. Only new ones: a stored spec must not seem to change.
-pub fn requests_without_limits(spec: &mut PodSpec) {
-    if spec.resources.as_ref().and_then(|resources| resources.limits.as_ref()).is_some_and(|limits| !limits.is_empty()) {
-        pod_request(spec, "cpu", None);
-        pod_request(spec, "memory", None);
+/// Completes pod-level resources from the containers'. Only for new pods: a stored spec must not seem to change.
+pub fn pod_resources(spec: &mut PodSpec, features: &Features) {
+    if !pod_resources::is_set(spec) {
+        return;
+    }
+    huge_page_limits(spec);
+    let is_complete = features.has(Gate::PodLevelResourcesFixDefaulting);
+    if !is_complete && spec.resources.iter().flat_map(|own| &own.limits).all(BTreeMap::is_empty) {
+        return;
+    }
+    pod_request(spec, "cpu", None);
+    pod_request(spec, "memory", None);
+    pod_requests(spec);
+    for (name, request) in spec.resources.as_ref().and_then(|own| own.requests.clone()).filter(|_| is_complete).unwrap_or_default() {
+        if let ((sum, true), Ok(request)) = (pod_resources::limited(spec, &name), quantity::parse(&request.0)) {
+            spec.resources.get_or_insert_default().limits.get_or_insert_default().entry(name).or_insert(sum.max(request).to_quantity());
+        }
+    }
+}
+
+fn huge_page_limits(spec: &mut PodSpec) {
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let names = containers.filter_map(|container| container.resources.as_ref()?.limits.as_ref()).flat_map(BTreeMap::keys);
+    for name in names.filter(|name| is_huge_page(name)).cloned().collect::<Vec<_>>() {
+        let (sum, _) = pod_resources::limited(spec, &name);
+        let own = spec.resources.get_or_insert_default();
+        if !own.requests.as_ref().is_some_and(|requests| requests.contains_key(&name)) {
+            own.limits.get_or_insert_default().entry(name).or_insert(sum.to_quantity());
+        }
     }
 }
 
 fn pod_request(spec: &mut PodSpec, name: &str, limit: Option<Quantity>) {
-    let Some(amount) = pod_resources::requested(spec, name).map(quantity::Amount::to_quantity).or(limit) else { return };
+    let Some(amount) = pod_resources::requested(spec, name).filter(|_| !is_huge_page(name)).map(quantity::Amount::to_quantity).or(limit)
+    else {
+        return;
+    };
     spec.resources.get_or_insert_default().requests.get_or_insert_default().entry(name.to_owned()).or_insert(amount);
 }

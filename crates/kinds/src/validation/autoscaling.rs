@@ -3,17 +3,19 @@
 use api::autoscaling::v2::{
     CrossVersionObjectReference, HPAScalingRules, HorizontalPodAutoscalerSpec, MetricIdentifier, MetricSpec, MetricTarget,
 };
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
 use super::{NOT_NEGATIVE, POSITIVE, each, not_supported_sorted, one_of_present, required, resources};
 
-pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &HorizontalPodAutoscalerSpec) {
+pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &HorizontalPodAutoscalerSpec, features: &Features) {
     let min = spec.min_replicas.unwrap_or(1);
     let max_path = path.child("maxReplicas");
-    // Other metrics need running pods. The API server checks the HPAScaleToZero feature gate.
+    // Other metrics need running pods.
     let can_scale_from_zero = spec.metrics.iter().flatten().any(|metric| matches!(metric.type_.as_str(), "Object" | "External"));
-    if min < 0 || (min == 0 && !can_scale_from_zero) {
-        errors.invalid(&path.child("minReplicas"), min, "must be greater than or equal to 1");
+    let least = i32::from(!features.has(Gate::HPAScaleToZero));
+    if min < least {
+        errors.invalid(&path.child("minReplicas"), min, &format!("must be greater than or equal to {least}"));
     }
     match spec.max_replicas {
         0 => errors.required(&max_path, "must be set and greater than 0"),

@@ -1,6 +1,7 @@
 //! Rules on PersistentVolumeClaims; their spec is also that of ephemeral volumes and StatefulSets.
 
 use api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
+use api::features::{Features, Gate};
 use api::quantity::{self, Amount};
 use api::{FieldErrors, Path, Quantity, names};
 
@@ -8,7 +9,7 @@ use super::resources::ResourceList;
 use super::{each, one_of_present, optional_text, selectors};
 
 pub const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
-const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
+pub const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// The access modes of claims and volumes. `missing` is what is said where there are none.
 pub fn access_modes(errors: &mut FieldErrors, path: &Path, modes: &[String], missing: &str) {
@@ -85,7 +86,7 @@ fn old_class(claim: &PersistentVolumeClaim) -> Option<&String> {
 }
 
 /// A claim stays as it was made, but for what its volume can still become.
-pub fn claim_update(errors: &mut FieldErrors, claim: &PersistentVolumeClaim, before: &PersistentVolumeClaim) {
+pub fn claim_update(errors: &mut FieldErrors, claim: &PersistentVolumeClaim, before: &PersistentVolumeClaim, features: &Features) {
     let (Some(new), Some(old)) = (&claim.spec, &before.spec) else { return };
     let path = Path::new("spec");
     let mut comparable = new.clone();
@@ -111,9 +112,7 @@ pub fn claim_update(errors: &mut FieldErrors, claim: &PersistentVolumeClaim, bef
         if let (Some(requests), Some(size)) = (comparable.resources.as_mut().and_then(|resources| resources.requests.as_mut()), old_size) {
             requests.insert("storage".into(), size.clone());
         }
-        if comparable.volume_attributes_class_name.is_some() {
-            comparable.volume_attributes_class_name.clone_from(&old.volume_attributes_class_name);
-        }
+        comparable.volume_attributes_class_name.clone_from(&old.volume_attributes_class_name);
     }
     if comparable != *old {
         let detail = "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n";
@@ -126,12 +125,21 @@ pub fn claim_update(errors: &mut FieldErrors, claim: &PersistentVolumeClaim, bef
         errors.forbidden(&path, "field can not be less than status.capacity");
     }
     super::immutable(errors, &Path::new("volumeMode"), &new.volume_mode, &old.volume_mode);
-    attributes_class(errors, &path.child("volumeAttributesClassName"), new, before);
+    attributes_class(errors, &path.child("volumeAttributesClassName"), new, before, features);
 }
 
 /// A class that the volume has got already cannot be taken away.
-fn attributes_class(errors: &mut FieldErrors, path: &Path, new: &PersistentVolumeClaimSpec, before: &PersistentVolumeClaim) {
+fn attributes_class(
+    errors: &mut FieldErrors,
+    path: &Path,
+    new: &PersistentVolumeClaimSpec,
+    before: &PersistentVolumeClaim,
+    features: &Features,
+) {
     let old = before.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_ref());
+    if !features.has(Gate::VolumeAttributesClass) && new.volume_attributes_class_name.as_ref() != old {
+        errors.forbidden(path, "update is forbidden when the VolumeAttributesClass feature gate is disabled");
+    }
     let has_class = before.status.as_ref().is_some_and(|status| status.current_volume_attributes_class_name.is_some());
     if !has_class || new.volume_attributes_class_name.as_ref() == old {
         return;
@@ -164,6 +172,9 @@ pub fn claim_status(errors: &mut FieldErrors, status: &PersistentVolumeClaimStat
         if resource_key(errors, &allocated, name) {
             not_negative(errors, &allocated.key(name), quantity);
         }
+    }
+    if let Some(health) = &status.health_status {
+        super::health::of_volume(errors, &path.child("healthStatus"), health.health_conditions.as_deref());
     }
 }
 

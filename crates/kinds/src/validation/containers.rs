@@ -1,9 +1,11 @@
 //! Rules on containers of pods: main, init and ephemeral ones (pkg/apis/core/validation: ValidateContainers and friends).
 
 use api::core::v1::{Container, ContainerPort, EphemeralContainer, PodSpec, Volume};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
 use super::{each, each_int, env, mounts, one_of, probes, required_text, resources, restarts, security};
+use crate::changes;
 
 /// What the rules of a container need to know of its pod.
 pub struct Pod<'a> {
@@ -13,6 +15,7 @@ pub struct Pod<'a> {
     pub claims: Vec<&'a str>,
     /// A pod itself, not a template.
     pub is_pod: bool,
+    pub features: &'a Features,
 }
 
 impl Pod<'_> {
@@ -26,7 +29,7 @@ impl Pod<'_> {
         let policy = container.termination_message_policy.as_deref();
         one_of(errors, &path.child("terminationMessagePolicy"), policy, &["File", "FallbackToLogsOnError"]);
         ports(errors, &path.child("ports"), container.ports.as_deref().unwrap_or_default());
-        env::env(errors, &path.child("env"), container.env.as_deref().unwrap_or_default());
+        env::env(errors, &path.child("env"), container.env.as_deref().unwrap_or_default(), self.features);
         env::env_from(errors, &path.child("envFrom"), container.env_from.as_deref().unwrap_or_default());
         mounts::mounts(errors, &path.child("volumeMounts"), container, &self.volumes);
         mounts::devices(errors, &path.child("volumeDevices"), container, &self.volumes);
@@ -45,6 +48,7 @@ impl Pod<'_> {
 /// All containers of a pod.
 pub fn containers(errors: &mut FieldErrors, path: &Path, pod: &Pod<'_>) {
     let spec = pod.spec;
+    let features = pod.features;
     let main_path = path.child("containers");
     if spec.containers.is_empty() {
         errors.required(&main_path, "");
@@ -55,20 +59,26 @@ pub fn containers(errors: &mut FieldErrors, path: &Path, pod: &Pod<'_>) {
         pod.common(errors, &path, container);
         unique(errors, &path.child("name"), &container.name, &mut names);
         probes::container(errors, &path, container, spec.termination_grace_period_seconds);
-        restarts::restart_policy(errors, &path, container);
+        restarts::restart_policy(errors, &path, container, features);
     }
     conflicting_host_ports(errors, &main_path, &spec.containers);
     for (index, container) in spec.init_containers.iter().flatten().enumerate() {
         let path = path.child("initContainers");
         pod.common(errors, &path.index(index), container);
-        restarts::restart_policy(errors, &path.index(index), container);
+        restarts::restart_policy(errors, &path.index(index), container, features);
         unique(errors, &path.index(index).child("name"), &container.name, &mut names);
         // They run one after the other.
         conflicting_host_ports(errors, &path, std::slice::from_ref(container));
         if container.restart_policy.as_deref() == Some("Always") {
+            if container.restart_policy_rules.as_ref().is_some_and(|rules| !rules.is_empty())
+                && !features.has(Gate::RestartAllContainersOnContainerExits)
+            {
+                let detail = "restartPolicyRules are not allowed for init containers with restart policy Always";
+                errors.forbidden(&path.index(index).child("restartPolicyRules"), detail);
+            }
             probes::container(errors, &path.index(index), container, spec.termination_grace_period_seconds);
         } else {
-            plain_init_container(errors, &path.index(index), container);
+            plain_init_container(errors, &path.index(index), container, features);
         }
     }
     for (index, container) in spec.ephemeral_containers.iter().flatten().enumerate() {
@@ -88,7 +98,7 @@ fn unique<'a>(errors: &mut FieldErrors, path: &Path, name: &'a str, seen: &mut V
 }
 
 /// An init container that ends before the next one starts.
-fn plain_init_container(errors: &mut FieldErrors, path: &Path, container: &Container) {
+fn plain_init_container(errors: &mut FieldErrors, path: &Path, container: &Container, features: &Features) {
     for (name, there) in [
         ("lifecycle", container.lifecycle.is_some()),
         ("livenessProbe", container.liveness_probe.is_some()),
@@ -99,7 +109,9 @@ fn plain_init_container(errors: &mut FieldErrors, path: &Path, container: &Conta
             errors.forbidden(&path.child(name), "may not be set for init containers without restartPolicy=Always");
         }
     }
-    for (index, policy) in container.resize_policy.iter().flatten().enumerate() {
+    for (index, policy) in
+        container.resize_policy.iter().flatten().enumerate().filter(|_| features.includes(changes::INIT_RESIZE_POLICY_CHECKED))
+    {
         if policy.restart_policy == "RestartContainer" {
             let detail = "must not be set to 'RestartContainer' for non-sidecar initContainers";
             errors.invalid(&path.child("resizePolicy").index(index).child("restartPolicy"), &policy.restart_policy, detail);
@@ -138,7 +150,8 @@ fn ephemeral_container(errors: &mut FieldErrors, path: &Path, container: &Epheme
     let fields = codec::Codec::encode_value(container);
     for (field, value) in fields.as_object().into_iter().flatten() {
         // Defaults leave empty resources behind.
-        let is_empty = value.as_object().is_some_and(serde_json::Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
+        let is_empty = (field == "resources" && value.as_object().is_some_and(serde_json::Map::is_empty))
+            || value.as_array().is_some_and(Vec::is_empty);
         if !EPHEMERAL_FIELDS.contains(&field.as_str()) && !is_empty {
             errors.forbidden(&path.child(field), detail);
         }
@@ -163,6 +176,9 @@ pub fn as_container(container: &EphemeralContainer) -> Container {
         image: c.image,
         image_pull_policy: c.image_pull_policy,
         name: c.name,
+        ports: c.ports,
+        resize_policy: c.resize_policy,
+        resources: c.resources,
         security_context: c.security_context,
         stdin: c.stdin,
         stdin_once: c.stdin_once,

@@ -1,6 +1,7 @@
 //! Rules on environment variables and references to fields (pkg/apis/core/validation: ValidateEnv).
 
 use api::core::v1::{EnvFromSource, EnvVar, EnvVarSource, ObjectFieldSelector, ResourceFieldSelector};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
 use super::{each, not_supported_sorted, required, required_text};
@@ -23,18 +24,18 @@ pub const VOLUME_FIELDS: &[&str] = &["metadata.annotations", "metadata.labels", 
 const RESOURCES: &[&str] =
     &["limits.cpu", "limits.ephemeral-storage", "limits.memory", "requests.cpu", "requests.ephemeral-storage", "requests.memory"];
 
-pub fn env(errors: &mut FieldErrors, path: &Path, vars: &[EnvVar]) {
+pub fn env(errors: &mut FieldErrors, path: &Path, vars: &[EnvVar], features: &Features) {
     for (index, var) in vars.iter().enumerate() {
         let path = path.index(index);
         required_text(errors, &path.child("name"), &var.name, names::env_var_name);
         if let Some(source) = &var.value_from {
             let value = var.value.as_deref().unwrap_or_default();
-            env_source(errors, &path.child("valueFrom"), source, value);
+            env_source(errors, &path.child("valueFrom"), source, value, features);
         }
     }
 }
 
-fn env_source(errors: &mut FieldErrors, path: &Path, source: &EnvVarSource, value: &str) {
+fn env_source(errors: &mut FieldErrors, path: &Path, source: &EnvVarSource, value: &str, features: &Features) {
     let mut count = 0;
     if let Some(field) = &source.field_ref {
         count += 1;
@@ -61,6 +62,9 @@ fn env_source(errors: &mut FieldErrors, path: &Path, source: &EnvVarSource, valu
         super::volumes::no_backsteps(errors, &path.child("path"), &selector.path);
     }
     match count {
+        0 if !features.has(Gate::EnvFiles) => {
+            errors.invalid(path, "", "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`");
+        }
         0 => errors.invalid(
             path,
             "",

@@ -1,6 +1,7 @@
 //! Rules on the status of jobs: what has ended stays so, and has no pods left (pkg/apis/batch/validation: validateJobStatus).
 
 use api::batch::v1::{Job, JobSpec, JobStatus};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path};
 
 use super::job_policies::intervals;
@@ -10,23 +11,19 @@ fn holds(status: &JobStatus, condition: &str) -> bool {
     status.conditions.iter().flatten().any(|own| own.type_ == condition && own.status == "True")
 }
 
-pub fn check(errors: &mut FieldErrors, new: &Job, old: &Job) {
+pub fn check(errors: &mut FieldErrors, new: &Job, old: &Job, features: &Features) {
     let (none, no_spec) = (JobStatus::default(), JobSpec::default());
     let (status, before) = (new.status.as_ref().unwrap_or(&none), old.status.as_ref().unwrap_or(&none));
     let spec = new.spec.as_ref().unwrap_or(&no_spec);
-    let mut found = FieldErrors::default();
-    rules(&mut found, status, spec);
-    if !found.is_empty() {
-        // What older servers wrote can still be counted on.
-        let mut known = FieldErrors::default();
-        rules(&mut known, before, spec);
-        found.0.retain(|error| !known.0.contains(error));
+    counts(errors, status);
+    if !features.has(Gate::JobManagedBy) {
+        return;
     }
-    errors.0.extend(found.0);
+    rules(errors, status, spec);
     changes(errors, status, before, spec);
 }
 
-fn rules(errors: &mut FieldErrors, status: &JobStatus, spec: &JobSpec) {
+fn counts(errors: &mut FieldErrors, status: &JobStatus) {
     let path = Path::new("status");
     for (field, count) in [
         ("active", status.active),
@@ -38,10 +35,14 @@ fn rules(errors: &mut FieldErrors, status: &JobStatus, spec: &JobSpec) {
         not_negative_opt(errors, &path.child(field), count);
     }
     uncounted(errors, &path.child("uncountedTerminatedPods"), status);
+}
+
+fn rules(errors: &mut FieldErrors, status: &JobStatus, spec: &JobSpec) {
+    let path = Path::new("status");
     conditions(errors, &path.child("conditions"), status, spec);
     times(errors, &path, status);
     indexes(errors, &path, status, spec);
-    if status.ready.unwrap_or(0) > status.active.unwrap_or(0) {
+    if status.ready > status.active.or(Some(0)) {
         errors.invalid(&path.child("ready"), status.ready.unwrap_or(0), "cannot set more ready pods than active");
     }
 }
@@ -91,7 +92,7 @@ fn conditions(errors: &mut FieldErrors, path: &Path, status: &JobStatus, spec: &
     if status.terminating.unwrap_or(0) > 0 {
         errors.invalid(&status_path.child("terminating"), status.terminating.unwrap_or(0), "terminating>0 is invalid for finished job");
     }
-    if status.start_time.is_none() {
+    if status.start_time.is_none() && !(spec.suspend == Some(true) && spec.completions == Some(0)) {
         errors.required(&status_path.child("startTime"), "startTime is required for finished job");
     }
     let uncounted = status.uncounted_terminated_pods.as_ref();

@@ -26,12 +26,7 @@ pub fn name_problems(rule: NameRule, name: &str) -> Vec<String> {
 pub fn object_meta(info: &KindInfo, meta: &ObjectMeta, errors: &mut FieldErrors) {
     let path = Path::new("metadata");
     if let Some(prefix) = meta.generate_name.as_deref().filter(|prefix| !prefix.is_empty()) {
-        let masked = match prefix.strip_suffix('-') {
-            // As upstream, the letter before it is not looked at either: the longest name of an owner, and a dash, is a prefix.
-            Some(start) if let Some((last, _)) = start.char_indices().next_back() => format!("{}a", &start[..last]),
-            _ => prefix.to_owned(),
-        };
-        each(errors, &path.child("generateName"), prefix, name_problems(info.name_rule, &masked));
+        each(errors, &path.child("generateName"), prefix, name_problems(info.name_rule, &masked(prefix)));
     }
     match meta.name.as_deref().unwrap_or_default() {
         "" => errors.required(&path.child("name"), "name or generateName is required"),
@@ -193,6 +188,25 @@ pub fn reference_name(errors: &mut FieldErrors, path: &Path, name: &str, rule: N
     required(errors, path, name, "");
     if !name.is_empty() {
         each(errors, path, name, name_problems(rule, name));
+    }
+}
+
+/// A prefix may end with a dash, because letters will follow.
+fn masked(prefix: &str) -> String {
+    match prefix.strip_suffix('-') {
+        // As upstream, the letter before it is not looked at either: the longest name of an owner, and a dash, is a prefix.
+        Some(start) if let Some((last, _)) = start.char_indices().next_back() => format!("{}a", &start[..last]),
+        _ => prefix.to_owned(),
+    }
+}
+
+/// For new objects whose names follow a narrower rule than stored ones. Its errors replace those of the wider rule.
+pub fn narrower_name(errors: &mut FieldErrors, meta: &ObjectMeta, rule: fn(&str) -> Vec<String>) {
+    for (field, name, is_prefix) in [("metadata.generateName", &meta.generate_name, true), ("metadata.name", &meta.name, false)] {
+        let Some(name) = name.as_deref().filter(|name| !name.is_empty()) else { continue };
+        let problems = if is_prefix { rule(&masked(name)) } else { rule(name) };
+        errors.0.retain(|error| problems.is_empty() || error.path.as_str() != field);
+        each(errors, &Path::new(field), name, problems);
     }
 }
 

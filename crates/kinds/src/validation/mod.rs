@@ -1,11 +1,13 @@
 //! Rules that several kinds share (pkg/apis/core/validation, apimachinery/pkg/api/validation). Each adds to the errors what is wrong;
 //! must never change the object.
 
+pub mod addresses;
 pub mod autoscaling;
 pub mod claims;
 pub mod conditions;
 pub mod containers;
 pub mod env;
+pub mod health;
 pub mod job_policies;
 pub mod job_status;
 pub mod limit_ranges;
@@ -26,12 +28,17 @@ mod restarts;
 pub mod scheduling;
 pub mod security;
 pub mod selectors;
+mod uncontrolled;
 pub mod volume_sources;
 pub mod volumes;
 mod windows;
+mod wording;
 pub mod workloads;
 
+use std::collections::BTreeSet;
+
 use api::core::v1::{Container, PodSpec};
+use api::features::{Features, Gate};
 use api::field::FieldErrorKind;
 use api::{FieldError, FieldErrors, IntOrString, Path, names};
 use serde::Serialize;
@@ -42,39 +49,55 @@ use crate::row::{Object, Row};
 pub use metadata::{is_meta_as_valid_as, object_meta, object_meta_update};
 
 /// All rules on a new object but those on its metadata.
-pub fn created(row: &dyn Row, object: &dyn Object, errors: &mut FieldErrors) {
-    row.validate(object, errors);
-    row.validate_create(object, errors);
+pub fn created(row: &dyn Row, object: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+    whole(row, object, errors, features);
+    row.validate_create(object, errors, features);
+    wording::reword(errors, row.info().kind, features);
 }
 
 /// All rules on a change but those on metadata. `part` is the subresource that is written, empty for the object itself.
-pub fn changed(row: &dyn Row, part: &str, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+pub fn changed(row: &dyn Row, part: &str, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
     match part {
         "" => {
-            row.validate_again(object, old, errors);
-            row.validate_update(object, old, errors);
+            row.validate_again(object, old, errors, features);
+            row.validate_update(object, old, errors, features);
         }
-        "status" => row.validate_status_update(object, old, errors),
+        // A custom resource has its own ratcheting, and transition rules that may refuse an unchanged status.
+        "status" if row.info().schema.starts_with("io.k8s.api.") => {
+            ratcheted(errors, object, old, |object, errors| row.validate_status_update(object, old, errors, features));
+        }
+        "status" => row.validate_status_update(object, old, errors, features),
         // It gives the node's name and nothing else of the spec.
-        "binding" => row.validate_part(object, part, old, errors),
+        "binding" => row.validate_part(object, part, old, errors, features),
         // These change what an update may not (a resize the resources): the object must be right, not the change.
         part => {
-            row.validate_again(object, old, errors);
-            row.validate_part(object, part, old, errors);
+            row.validate_again(object, old, errors, features);
+            row.validate_part(object, part, old, errors, features);
         }
     }
+    wording::reword(errors, row.info().kind, features);
 }
 
 /// The rules on an object that takes the place of `old`. What is wrong with `old` already may stay: it was written when a rule was not there yet,
 /// and must still be able to change otherwise (upstream tolerates it rule by rule).
-pub(crate) fn still_valid(row: &dyn Row, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors) {
+pub(crate) fn still_valid(row: &dyn Row, object: &dyn Object, old: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+    ratcheted(errors, object, old, |object, errors| whole(row, object, errors, features));
+}
+
+fn whole(row: &dyn Row, object: &dyn Object, errors: &mut FieldErrors, features: &Features) {
+    row.validate(object, errors, features);
+    uncontrolled::check(errors, object, features);
+}
+
+/// Reports what `check` finds in `object` but not in `old`.
+fn ratcheted(errors: &mut FieldErrors, object: &dyn Object, old: &dyn Object, check: impl Fn(&dyn Object, &mut FieldErrors)) {
     let mut found = FieldErrors::default();
-    row.validate(object, &mut found);
+    check(object, &mut found);
     if found.is_empty() {
         return;
     }
     let mut known = FieldErrors::default();
-    row.validate(old, &mut known);
+    check(old, &mut known);
     let is_known = |error: &FieldError| known.0.iter().any(|known| known.message == error.message && same_place(&known.path, &error.path));
     errors.0.extend(found.0.into_iter().filter(|error| !is_known(error)));
 }
@@ -237,4 +260,45 @@ pub fn not_supported_sorted(errors: &mut FieldErrors, path: &Path, value: &str, 
     let mut sorted = supported.to_vec();
     sorted.sort_unstable();
     errors.not_supported(path, value, &sorted);
+}
+
+/// The rule for a Service's name, wherever one is given.
+pub fn service_name(features: &Features) -> fn(&str) -> Vec<String> {
+    if features.has(Gate::RelaxedServiceNameValidation) { names::dns_label } else { names::dns_1035_label }
+}
+
+/// Checks a list of at most `max` items with distinct keys. `rule` gets each item with its path.
+pub fn keyed<'a, T, K: Ord + Serialize>(
+    errors: &mut FieldErrors,
+    path: &Path,
+    items: Option<&'a [T]>,
+    max: usize,
+    key: impl Fn(&'a T) -> K,
+    rule: impl Fn(&mut FieldErrors, &Path, &T),
+) {
+    let (items, mut seen) = (items.unwrap_or_default(), BTreeSet::new());
+    if items.len() > max {
+        return errors.too_many(path, items.len(), max);
+    }
+    for (index, item) in items.iter().enumerate() {
+        rule(errors, &path.index(index), item);
+    }
+    for (index, item) in items.iter().enumerate().filter(|(_, item)| !seen.insert(key(item))) {
+        errors.duplicate(&path.index(index), &shown(&key(item)));
+    }
+}
+
+/// A label key with a domain.
+pub fn prefixed_key(key: &str) -> Vec<String> {
+    let mut problems = names::qualified_name(key);
+    if problems.is_empty() && !key.contains('/') {
+        problems.push("must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned());
+    }
+    problems
+}
+
+pub fn at_most(errors: &mut FieldErrors, path: &Path, text: &str, max_bytes: usize) {
+    if text.len() > max_bytes {
+        errors.too_long(path, max_bytes);
+    }
 }

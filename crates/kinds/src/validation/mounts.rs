@@ -32,6 +32,12 @@ pub fn mounts(errors: &mut FieldErrors, list_path: &Path, container: &Container,
             errors.invalid(&mount_path, &mount.mount_path, "must not already exist as a path in volumeDevices");
         }
         sub_paths(errors, list_path, &path, mount);
+        if let Some(options) = mount.bind_mount_options.as_deref() {
+            let rule = |errors: &mut FieldErrors, path: &Path, option: &String| {
+                one_of_present(errors, path, Some(option), &["nodev", "noexec", "nosuid"])
+            };
+            super::keyed(errors, &path.child("bindMountOptions"), Some(options), usize::MAX, |option| option, rule);
+        }
         propagation(errors, &list_path.child("mountPropagation"), mount, container);
         read_only(errors, &list_path.child("recursiveReadOnly"), mount);
     }

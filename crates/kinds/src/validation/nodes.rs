@@ -1,17 +1,25 @@
 //! Rules on nodes (pkg/apis/core/validation: ValidateNode).
 
 use api::core::v1::{Node, NodeSpec, Taint};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 
+use super::addresses;
 use super::{detail, each, resources, scheduling, shown};
 
-pub fn node(errors: &mut FieldErrors, node: &Node) {
+pub fn node(errors: &mut FieldErrors, node: &Node, features: &Features) {
     let default = NodeSpec::default();
     let spec = node.spec.as_ref().unwrap_or(&default);
     // Upstream's path: taints were annotations once.
     taints(errors, &Path::new("metadata").child("taints"), spec.taints.as_deref().unwrap_or_default());
     capacity(errors, node);
-    pod_ranges(errors, &Path::new("spec").child("podCIDRs"), spec.pod_cidrs.as_deref().unwrap_or_default());
+    pod_ranges(errors, &Path::new("spec").child("podCIDRs"), spec.pod_cidrs.as_deref().unwrap_or_default(), features);
+    declared_features(errors, node.status.as_ref().and_then(|status| status.declared_features.as_deref()).unwrap_or_default());
+    if let Some(policy) = &spec.pod_preemption_policy {
+        let path = Path::new("spec.podPreemptionPolicy.disableResizePreemption");
+        let rule = |errors: &mut FieldErrors, path: &Path, key: &String| each(errors, path, key, names::qualified_name(key));
+        super::keyed(errors, &path, policy.disable_resize_preemption.as_deref(), 20, |key| key, rule);
+    }
 }
 
 fn taints(errors: &mut FieldErrors, path: &Path, taints: &[Taint]) {
@@ -41,9 +49,9 @@ fn capacity(errors: &mut FieldErrors, node: &Node) {
 }
 
 /// The addresses of a node's pods: one range of each kind.
-fn pod_ranges(errors: &mut FieldErrors, path: &Path, ranges: &[String]) {
+fn pod_ranges(errors: &mut FieldErrors, path: &Path, ranges: &[String], features: &Features) {
     for (index, range) in ranges.iter().enumerate() {
-        each(errors, &path.index(index), range, names::cidr(range));
+        each(errors, &path.index(index), range, addresses::cidr(range, features));
     }
     if ranges.len() < 2 {
         return;
@@ -76,5 +84,25 @@ pub fn update(errors: &mut FieldErrors, node: &Node, before: &Node) {
     }
     if new.external_id != old.external_id {
         errors.forbidden(&path.child("externalID"), "may not be updated");
+    }
+}
+
+fn declared_features(errors: &mut FieldErrors, declared: &[String]) {
+    const RULE: &str = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or \
+        MyFeature/mySubFeature), and contain only alphanumeric characters and slashes";
+    let is_segment =
+        |part: &str| part.starts_with(|c: char| c.is_ascii_alphabetic()) && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    for (index, name) in declared.iter().enumerate() {
+        let path = || Path::new("status.declaredFeatures").index(index);
+        match declared[..index].last() {
+            Some(previous) if previous == name => errors.duplicate(&path(), name),
+            Some(previous) if previous > name => errors.invalid(&path(), name, "list must be sorted alphabetically"),
+            _ => {}
+        }
+        if name.len() > 253 {
+            errors.invalid(&path(), name, &format!("invalid feature name {name:?}: {}", names::max_length_error(253)));
+        } else if !name.starts_with(|c: char| c.is_ascii_uppercase()) || !name.split('/').all(is_segment) {
+            errors.invalid(&path(), name, &format!("invalid feature name {name:?}: {RULE}"));
+        }
     }
 }

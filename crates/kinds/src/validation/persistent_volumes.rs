@@ -1,6 +1,7 @@
 //! Rules on PersistentVolumes (pkg/apis/core/validation: ValidatePersistentVolume).
 
 use api::core::v1::{PersistentVolume, PersistentVolumeSpec, SecretReference, VolumeNodeAffinity};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 use serde_json::{Map, Value};
 
@@ -72,13 +73,14 @@ fn capacity(errors: &mut FieldErrors, path: &Path, spec: &PersistentVolumeSpec) 
 
 fn source(errors: &mut FieldErrors, path: &Path, spec: &PersistentVolumeSpec, name: &str) {
     let sources = source_of(spec);
-    let Some((first, value)) = sources.iter().next() else {
+    let mut given = SOURCE_ORDER.split(' ').filter_map(|field| sources.get_key_value(field));
+    let Some((first, value)) = given.next() else {
         errors.required(path, "must specify a volume type");
         return;
     };
     volume_sources::check(errors, path, first, || value.clone());
-    for extra in sources.keys().skip(1) {
-        errors.forbidden(&path.child(extra), "may not specify more than 1 volume type");
+    for (extra, _) in given {
+        errors.forbidden(&path.child(if extra == "cephfs" { "cephFS" } else { extra }), "may not specify more than 1 volume type");
     }
     match first.as_str() {
         "local" if spec.node_affinity.is_none() => {
@@ -98,6 +100,9 @@ fn source(errors: &mut FieldErrors, path: &Path, spec: &PersistentVolumeSpec, na
             }
         }
         "iscsi" => {
+            if value["secretRef"].is_object() {
+                required(errors, &path.child("iscsi.secretRef.name"), value["secretRef"]["name"].as_str().unwrap_or_default(), "");
+            }
             let portal = value["targetPortal"].as_str().unwrap_or_default();
             if value["initiatorName"].is_string() && name.len() + 1 + portal.len() > 64 {
                 errors.invalid(&path.child("iscsi").child("targetportal"), portal, INITIATOR_DETAIL);
@@ -130,7 +135,7 @@ fn secret_reference(errors: &mut FieldErrors, path: &Path, secret: &SecretRefere
 }
 
 /// Data does not move. Some of upstream's errors leave out the `spec`.
-pub fn update(errors: &mut FieldErrors, new: &PersistentVolume, old: &PersistentVolume) {
+pub fn update(errors: &mut FieldErrors, new: &PersistentVolume, old: &PersistentVolume, features: &Features) {
     let (Some(new), Some(old)) = (&new.spec, &old.spec) else { return };
     let mut comparable = new.clone();
     if let (Some(csi), Some(old_csi)) = (&mut comparable.csi, &old.csi)
@@ -145,6 +150,7 @@ pub fn update(errors: &mut FieldErrors, new: &PersistentVolume, old: &Persistent
     }
     immutable(errors, &Path::new("volumeMode"), &new.volume_mode, &old.volume_mode);
     if let Some(old) = &old.node_affinity
+        && !features.has(Gate::MutablePVNodeAffinity)
         && !new.node_affinity.as_ref().is_some_and(|new| new == old || is_renamed(new, old))
     {
         let detail = "field is immutable, except for updating from beta label to GA";
@@ -172,4 +178,30 @@ fn is_renamed(new: &VolumeNodeAffinity, old: &VolumeNodeAffinity) -> bool {
         key.clone_into(&mut requirement.key);
     }
     *new == old
+}
+
+/// Of several sources, the first in this order is checked and the others are refused.
+const SOURCE_ORDER: &str = "hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi cinder fc flexVolume \
+    azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO local storageos csi";
+
+/// The volume that a VolumeAttachment carries in place of a PersistentVolume's name.
+pub fn inline(errors: &mut FieldErrors, path: &Path, spec: &PersistentVolumeSpec) {
+    let differs = |value: &Option<String>, allowed: &[&str]| value.as_deref().is_some_and(|value| !allowed.contains(&value));
+    for (field, is_wrong, rule) in [
+        ("claimRef", spec.claim_ref.is_some(), "may not be specified"),
+        ("capacity", spec.capacity.as_ref().is_some_and(|list| !list.is_empty()), "may not be specified"),
+        ("persistentVolumeReclaimPolicy", differs(&spec.persistent_volume_reclaim_policy, &["", "Retain"]), "may only be Retain"),
+        ("nodeAffinity", spec.node_affinity.is_some(), "may not be specified"),
+        ("storageClassName", differs(&spec.storage_class_name, &[""]), "may not be specified"),
+        ("volumeMode", differs(&spec.volume_mode, &["Filesystem"]), "may not specify volumeMode other than Filesystem"),
+    ] {
+        if is_wrong {
+            errors.forbidden(&path.child(field), &format!("{rule} in the context of inline volumes"));
+        }
+    }
+    if spec.csi.is_none() {
+        errors.required(&path.child("csi"), "has to be specified in the context of inline volumes");
+    }
+    claims::access_modes(errors, &path.child("accessModes"), spec.access_modes.as_deref().unwrap_or_default(), "");
+    source(errors, path, spec, "");
 }

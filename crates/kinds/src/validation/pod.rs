@@ -1,16 +1,17 @@
 //! Rules on a pod itself; what it has in common with templates is in `pod_spec` (pkg/apis/core/validation: ValidatePodCreate).
 
 use api::core::v1::{Pod, PodSpec};
+use api::features::Features;
 use api::{FieldErrors, Path};
 
 use super::{not_negative_opt, pod_meta, pod_spec};
 
-pub fn pod(errors: &mut FieldErrors, pod: &Pod) {
+pub fn pod(errors: &mut FieldErrors, pod: &Pod, features: &Features) {
     let default = PodSpec::default();
     let (path, spec) = (Path::new("spec"), pod.spec.as_ref().unwrap_or(&default));
     let annotations = pod.metadata.annotations.as_ref();
-    pod_meta::annotations(errors, &Path::new("metadata").child("annotations"), annotations, spec);
-    pod_spec::pod_spec(errors, &path, spec, Some(pod.metadata.name.as_deref().unwrap_or_default()));
+    pod_meta::annotations(errors, &Path::new("metadata").child("annotations"), annotations, spec, features);
+    pod_spec::pod_spec(errors, &path, spec, Some(pod.metadata.name.as_deref().unwrap_or_default()), features);
     if spec.service_account_name.as_deref().unwrap_or_default().is_empty() {
         for (index, volume) in spec.volumes.iter().flatten().enumerate() {
             let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());

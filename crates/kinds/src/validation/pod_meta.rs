@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::core::v1::PodSpec;
+use api::features::{Features, Gate};
 use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path};
 
@@ -21,7 +22,7 @@ pub fn is_mirror(meta: &ObjectMeta) -> bool {
     meta.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(MIRROR))
 }
 
-pub fn annotations(errors: &mut FieldErrors, path: &Path, annotations: Option<&Annotations>, spec: &PodSpec) {
+pub fn annotations(errors: &mut FieldErrors, path: &Path, annotations: Option<&Annotations>, spec: &PodSpec, features: &Features) {
     let Some(annotations) = annotations else { return };
     if annotations.contains_key(MIRROR) && spec.node_name.as_deref().unwrap_or_default().is_empty() {
         errors.invalid(&path.key(MIRROR), &annotations[MIRROR], "must set spec.nodeName if mirror pod annotation is set");
@@ -31,7 +32,7 @@ pub fn annotations(errors: &mut FieldErrors, path: &Path, annotations: Option<&A
             seccomp(errors, &path.child(key), value);
         } else if let Some(container) = key.strip_prefix(APP_ARMOR) {
             app_armor(errors, &path.key(key), container, value, spec);
-        } else if key == DELETION_COST && !is_deletion_cost(value) {
+        } else if key == DELETION_COST && features.has(Gate::PodDeletionCost) && !is_deletion_cost(value) {
             errors.invalid(&path.key(key), value, "must be a 32bit integer");
         }
     }

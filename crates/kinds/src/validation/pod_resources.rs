@@ -16,7 +16,8 @@ pub fn check(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
     if resources.claims.is_some() {
         errors.forbidden(&path.child("claims"), "claims may not be set for Resources at pod-level");
     }
-    resources::pod_requirements(errors, &path, resources);
+    let claims: Vec<_> = spec.resource_claims.iter().flatten().map(|claim| claim.name.as_str()).collect();
+    resources::pod_requirements(errors, &path, resources, &claims);
     for (name, amount) in amounts(resources.requests.as_ref()) {
         let needed = aggregate(spec, name, |resources| resources.requests.as_ref());
         if needed > amount {
@@ -70,4 +71,16 @@ fn aggregate(spec: &PodSpec, name: &str, part: Part) -> Amount {
         }
     }
     peak.max(spec.containers.iter().map(of).sum::<Amount>() + sidecars)
+}
+
+/// The containers' limits together, and whether every container has one.
+pub fn limited(spec: &PodSpec, name: &str) -> (Amount, bool) {
+    let part: Part = |resources| resources.limits.as_ref();
+    let mut all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    (aggregate(spec, name, part), all.all(|container| amount_of(container, name, part).is_some()))
+}
+
+/// Whether the pod has a request or a limit of its own.
+pub fn is_set(spec: &PodSpec) -> bool {
+    spec.resources.iter().flat_map(|own| [&own.requests, &own.limits]).flatten().any(|list| !list.is_empty())
 }

@@ -1,8 +1,10 @@
 //! Rules on the spec of a pod, in a Pod or in a template (pkg/apis/core/validation: ValidatePodSpec).
 
 use api::core::v1::{HostAlias, PodDNSConfig, PodResourceClaim, PodSpec};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
+use super::addresses;
 use super::{
     containers, each, each_int, metadata, one_of, one_of_present, optional_text, pod_resources, resources, scheduling, security, shown,
     visit, volumes, windows,
@@ -12,25 +14,25 @@ const RESTART_POLICIES: &[&str] = &["Always", "OnFailure", "Never"];
 const DNS_POLICIES: &[&str] = &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
 
 /// Everything that is wrong with a spec. `path` is where the spec stands, `pod` the name of the pod: none in a template, which may leave more open.
-pub fn pod_spec(errors: &mut FieldErrors, path: &Path, spec: &PodSpec, pod: Option<&str>) {
+pub fn pod_spec(errors: &mut FieldErrors, path: &Path, spec: &PodSpec, pod: Option<&str>, features: &Features) {
     let is_pod = pod.is_some();
     let list = spec.volumes.as_deref().unwrap_or_default();
     let volumes = volumes::volumes(errors, &path.child("volumes"), list, pod);
     let claims = spec.resource_claims.as_deref().unwrap_or_default();
     resource_claims(errors, &path.child("resourceClaims"), claims);
     let claims = claims.iter().map(|claim| claim.name.as_str()).filter(|name| !name.is_empty()).collect();
-    containers::containers(errors, path, &containers::Pod { spec, volumes, claims, is_pod });
+    containers::containers(errors, path, &containers::Pod { spec, volumes, claims, is_pod, features });
     pod_resources::check(errors, path, spec);
     containers::host_network_ports(errors, path, spec, is_pod);
     one_of(errors, &path.child("restartPolicy"), spec.restart_policy.as_deref(), RESTART_POLICIES);
     one_of(errors, &path.child("dnsPolicy"), spec.dns_policy.as_deref(), DNS_POLICIES);
     metadata::labels(spec.node_selector.as_ref(), &path.child("nodeSelector"), errors);
-    security::pod(errors, &path.child("securityContext"), spec);
+    security::pod(errors, &path.child("securityContext"), spec, features);
     if spec.share_process_namespace == Some(true) && spec.host_pid == Some(true) {
         errors.invalid(&path.child("shareProcessNamespace"), true, "ShareProcessNamespace and HostPID cannot both be enabled");
     }
     scheduling::affinity(errors, &path.child("affinity"), spec.affinity.as_ref());
-    dns(errors, &path.child("dnsConfig"), spec.dns_policy.as_deref(), spec.dns_config.as_ref());
+    dns(errors, &path.child("dnsConfig"), spec.dns_policy.as_deref(), spec.dns_config.as_ref(), features);
     for (index, gate) in spec.readiness_gates.iter().flatten().enumerate() {
         let path = path.child("readinessGates").index(index).child("conditionType");
         each(errors, &path, &gate.condition_type, names::qualified_name(&gate.condition_type));
@@ -38,16 +40,17 @@ pub fn pod_spec(errors: &mut FieldErrors, path: &Path, spec: &PodSpec, pod: Opti
     let gates = spec.scheduling_gates.iter().flatten().map(|gate| gate.name.as_str());
     scheduling::gates(errors, &path.child("schedulingGates"), gates);
     let spread = spec.topology_spread_constraints.as_deref().unwrap_or_default();
-    scheduling::topology_spread(errors, &path.child("topologySpreadConstraints"), spread);
+    scheduling::topology_spread(errors, &path.child("topologySpreadConstraints"), spread, features);
     windows::host_process(errors, path, spec);
-    own_users(errors, path, spec);
+    own_users(errors, path, spec, features);
     host_name(errors, path, spec);
     names_and_numbers(errors, path, spec);
-    scheduling::tolerations(errors, &path.child("tolerations"), spec.tolerations.as_deref().unwrap_or_default());
-    host_aliases(errors, &path.child("hostAliases"), spec.host_aliases.as_deref().unwrap_or_default());
+    scheduling::tolerations(errors, &path.child("tolerations"), spec.tolerations.as_deref().unwrap_or_default(), features);
+    host_aliases(errors, &path.child("hostAliases"), spec.host_aliases.as_deref().unwrap_or_default(), features);
     classes(errors, path, spec);
     windows::system(errors, path, spec);
     files_with_variables(errors, path, spec);
+    eviction_responders(errors, path, spec);
 }
 
 fn resource_claims(errors: &mut FieldErrors, path: &Path, claims: &[PodResourceClaim]) {
@@ -80,13 +83,14 @@ fn resource_claims(errors: &mut FieldErrors, path: &Path, claims: &[PodResourceC
 }
 
 /// Users of their own go with the host's network, processes and memory badly.
-fn own_users(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
+fn own_users(errors: &mut FieldErrors, path: &Path, spec: &PodSpec, features: &Features) {
     if spec.host_users != Some(false) {
         return;
     }
     let detail = "when `hostUsers` is false";
     // Upstream writes them so.
-    for (name, value) in [("hostNetwork", spec.host_network), ("HostPID", spec.host_pid), ("HostIPC", spec.host_ipc)] {
+    let host_network = spec.host_network.filter(|_| !features.has(Gate::UserNamespacesHostNetworkSupport));
+    for (name, value) in [("hostNetwork", host_network), ("HostPID", spec.host_pid), ("HostIPC", spec.host_ipc)] {
         if value == Some(true) {
             errors.forbidden(&path.child(name), detail);
         }
@@ -157,7 +161,7 @@ fn files_with_variables(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
     });
 }
 
-fn dns(errors: &mut FieldErrors, path: &Path, policy: Option<&str>, config: Option<&PodDNSConfig>) {
+fn dns(errors: &mut FieldErrors, path: &Path, policy: Option<&str>, config: Option<&PodDNSConfig>, features: &Features) {
     let servers = config.and_then(|config| config.nameservers.as_deref()).unwrap_or_default();
     if policy == Some("None") {
         if config.is_none() {
@@ -174,7 +178,7 @@ fn dns(errors: &mut FieldErrors, path: &Path, policy: Option<&str>, config: Opti
         errors.invalid(&path.child("nameservers"), &super::shown(&servers), "must not have more than 3 nameservers");
     }
     for (index, server) in servers.iter().enumerate() {
-        each(errors, &path.child("nameservers").index(index), server, names::ip(server));
+        each(errors, &path.child("nameservers").index(index), server, addresses::ip(server, features));
     }
     let searches = config.searches.as_deref().unwrap_or_default();
     if searches.len() > 32 {
@@ -196,11 +200,27 @@ fn dns(errors: &mut FieldErrors, path: &Path, policy: Option<&str>, config: Opti
     }
 }
 
-fn host_aliases(errors: &mut FieldErrors, path: &Path, aliases: &[HostAlias]) {
+fn host_aliases(errors: &mut FieldErrors, path: &Path, aliases: &[HostAlias], features: &Features) {
     for (index, alias) in aliases.iter().enumerate() {
-        each(errors, &path.index(index).child("ip"), &alias.ip, names::ip(&alias.ip));
+        each(errors, &path.index(index).child("ip"), &alias.ip, addresses::ip(&alias.ip, features));
         for (position, name) in alias.hostnames.iter().flatten().enumerate() {
             each(errors, &path.index(index).child("hostnames").index(position), name, names::dns_subdomain(name));
         }
     }
+}
+
+fn eviction_responders(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
+    let responders = spec.eviction_responders.as_deref();
+    super::keyed(
+        errors,
+        &path.child("evictionResponders"),
+        responders,
+        10,
+        |responder| &responder.name,
+        |errors, path, responder| {
+            super::required_text(errors, &path.child("name"), &responder.name, super::prefixed_key);
+            let priority = responder.priority.into();
+            each_int(errors, &path.child("priority"), priority, names::in_range(priority, 0, 100_000));
+        },
+    );
 }

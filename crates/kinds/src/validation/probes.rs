@@ -3,7 +3,7 @@
 use api::core::v1::{Container, ExecAction, HTTPGetAction, Lifecycle, LifecycleHandler, Probe, TCPSocketAction};
 use api::{FieldErrors, Path, names};
 
-use super::{POSITIVE, each, each_int, not_negative_opt, one_of, port};
+use super::{POSITIVE, each, each_int, not_negative_opt, one_of, one_of_present, port};
 
 /// The probes and the lifecycle of a container.
 pub fn container(errors: &mut FieldErrors, path: &Path, container: &Container, grace_seconds: Option<i64>) {
@@ -44,6 +44,7 @@ fn probe(errors: &mut FieldErrors, path: &Path, probe: &Probe) {
         && handlers.first(errors, "grpc")
     {
         each_int(errors, &path.child("grpc").child("port"), i64::from(action.port), names::port_number(action.port));
+        one_of_present(errors, &path.child("grpc.mode"), action.mode.as_deref(), &["Plaintext", "TLS"]);
     }
     handlers.finish(errors);
     not_negative_opt(errors, &path.child("initialDelaySeconds"), probe.initial_delay_seconds);
@@ -123,6 +124,12 @@ impl Handlers<'_> {
         }
         port(errors, &path.child("port"), &action.port);
         one_of(errors, &path.child("scheme"), action.scheme.as_deref(), &["HTTP", "HTTPS"]);
+        if let Some(protocol) = action.protocol.as_deref() {
+            one_of_present(errors, &path.child("protocol"), Some(protocol), &["HTTP1", "HTTP2"]);
+            if protocol == "HTTP2" && action.scheme.as_deref() != Some("HTTP") {
+                errors.invalid(&path.child("protocol"), protocol, "is only supported with scheme HTTP");
+            }
+        }
         for header in action.http_headers.iter().flatten() {
             each(errors, &path.child("httpHeaders"), &header.name, names::http_header_name(&header.name));
         }

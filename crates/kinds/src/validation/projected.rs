@@ -5,7 +5,7 @@ use api::core::v1::{
 };
 use api::{FieldErrors, Path, names};
 
-use super::volumes::{local_path, mode};
+use super::volumes::{local_path, mode, owner};
 use super::{each, env, required, selectors, shown};
 
 const CONFLICT: &str = "conflicting duplicate paths";
@@ -17,6 +17,7 @@ pub fn items(errors: &mut FieldErrors, path: &Path, items: Option<&[KeyToPath]>)
         required(errors, &path.child("path"), &item.path, "");
         local_path(errors, &path.child("path"), &item.path);
         mode(errors, &path.child("mode"), item.mode);
+        owner(errors, &path, "user", item.user);
     }
 }
 
@@ -36,11 +37,13 @@ pub fn downward_files(errors: &mut FieldErrors, path: &Path, files: Option<&[Dow
             (None, None) => errors.required(path, "one of fieldRef and resourceFieldRef is required"),
         }
         mode(errors, &path.child("mode"), file.mode);
+        owner(errors, path, "user", file.user);
     }
 }
 
 pub fn projected(errors: &mut FieldErrors, path: &Path, volume: &ProjectedVolumeSource) {
     mode(errors, &path.child("defaultMode"), volume.default_mode);
+    owner(errors, path, "defaultUser", volume.default_user);
     let mut paths = Paths { path, seen: Vec::new() };
     for (index, source) in volume.sources.iter().flatten().enumerate() {
         let path = path.child("sources").index(index);
@@ -97,6 +100,7 @@ fn source_rules<'a>(errors: &mut FieldErrors, path: &Path, source: &'a VolumePro
     if let Some(token) = &source.service_account_token {
         count += 1;
         token_lifetime(errors, &path.child("serviceAccountToken").child("expirationSeconds"), token.expiration_seconds.unwrap_or(3600));
+        owner(errors, path, "serviceAccountToken.user", token.user);
         required(errors, &paths.path.child("path"), &token.path, "");
         local_path(errors, &paths.path.child("path"), &token.path);
     }
@@ -144,6 +148,7 @@ fn trust_bundle(errors: &mut FieldErrors, path: &Path, bundle: &ClusterTrustBund
     }
     required(errors, &path.child("path"), &bundle.path, "");
     local_path(errors, &path.child("path"), &bundle.path);
+    owner(errors, path, "user", bundle.user);
 }
 
 const KEY_TYPES: &[&str] = &["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
@@ -178,6 +183,7 @@ fn pod_certificate<'a>(errors: &mut FieldErrors, path: &Path, source: &'a PodCer
     if !has_path {
         errors.required(path, "specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
     }
+    owner(errors, path, "user", source.user);
 }
 
 /// `example.com/name`: who signs certificates.

@@ -116,8 +116,9 @@ pub fn requirements(errors: &mut FieldErrors, path: &Path, resources: Option<&Re
 }
 
 /// Requests and limits of a whole pod.
-pub fn pod_requirements(errors: &mut FieldErrors, path: &Path, resources: &ResourceRequirements) {
+pub fn pod_requirements(errors: &mut FieldErrors, path: &Path, resources: &ResourceRequirements, claim_names: &[&str]) {
     requests_and_limits(errors, path, resources, pod_resource_name);
+    claims(errors, &path.child("claims"), resources, claim_names);
 }
 
 type NameRule = fn(&mut FieldErrors, &Path, &str);
@@ -139,7 +140,10 @@ fn requests_and_limits(errors: &mut FieldErrors, path: &Path, resources: &Resour
         }
         huge_page(errors, &requests_path.key(name), name, request);
     }
-    let mut all = limits.keys().chain(requests.keys());
+    huge_pages_alone(errors, path, limits.keys().chain(requests.keys()));
+}
+
+pub fn huge_pages_alone<'a>(errors: &mut FieldErrors, path: &Path, mut all: impl Iterator<Item = &'a String> + Clone) {
     if all.clone().any(|name| is_huge_page(name)) && !all.any(|name| matches!(name.as_str(), "cpu" | "memory")) {
         errors.forbidden(path, "HugePages require cpu or memory");
     }

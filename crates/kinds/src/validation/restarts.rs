@@ -1,11 +1,12 @@
 //! Rules on when containers restart: by their own policy, after an exit code, after a resize.
 
 use api::core::v1::Container;
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path};
 
 use super::{one_of_present, required};
 
-pub fn restart_policy(errors: &mut FieldErrors, path: &Path, container: &Container) {
+pub fn restart_policy(errors: &mut FieldErrors, path: &Path, container: &Container, features: &Features) {
     let rules = container.restart_policy_rules.as_deref().unwrap_or_default();
     let policy = container.restart_policy.as_deref();
     if policy.is_none() && !rules.is_empty() {
@@ -18,7 +19,9 @@ pub fn restart_policy(errors: &mut FieldErrors, path: &Path, container: &Contain
     }
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
-        one_of_present(errors, &path.child("action"), Some(&rule.action), &["Restart", "RestartAllContainers"]);
+        let actions: &[&str] =
+            if features.has(Gate::RestartAllContainersOnContainerExits) { &["Restart", "RestartAllContainers"] } else { &["Restart"] };
+        one_of_present(errors, &path.child("action"), Some(&rule.action), actions);
         let path = path.child("exitCodes");
         let Some(codes) = &rule.exit_codes else {
             errors.required(&path, "must be specified");

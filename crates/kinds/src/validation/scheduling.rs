@@ -4,6 +4,7 @@ use api::core::v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm, Toleration, TopologySpreadConstraint,
     WeightedPodAffinityTerm,
 };
+use api::features::{Features, Gate};
 use api::meta::v1::LabelSelector;
 use api::{FieldErrors, Path, names};
 
@@ -149,7 +150,7 @@ fn label_keys(errors: &mut FieldErrors, path: &Path, term: &PodAffinityTerm) {
             each(errors, &path.child(field).index(index), key, names::qualified_name(key));
         }
     }
-    for (index, key) in selected_twice(matching, term.label_selector.as_ref()) {
+    for (index, key) in selected_twice(matching, term.label_selector.as_ref(), 1) {
         errors.invalid(&path.index(index), key, "exists in both matchLabelKeys and labelSelector");
     }
     for (index, key) in matching.iter().enumerate().filter(|(_, key)| other.contains(key)) {
@@ -158,23 +159,23 @@ fn label_keys(errors: &mut FieldErrors, path: &Path, term: &PodAffinityTerm) {
 }
 
 /// The server adds an expression of its own to the selector for each of the keys: another one is the user's.
-fn selected_twice<'a>(keys: &'a [String], selector: Option<&LabelSelector>) -> Vec<(usize, &'a String)> {
+fn selected_twice<'a>(keys: &'a [String], selector: Option<&LabelSelector>, merged: usize) -> Vec<(usize, &'a String)> {
     let labels = selector.iter().filter_map(|selector| selector.match_labels.as_ref()).flat_map(|labels| labels.keys());
     let expressions = selector.iter().filter_map(|selector| selector.match_expressions.as_ref()).flatten();
     let selected: Vec<&String> = labels.chain(expressions.map(|expression| &expression.key)).collect();
-    let is_twice = |key: &String| selected.iter().filter(|selected| **selected == key).count() > 1;
+    let is_twice = |key: &String| selected.iter().filter(|selected| **selected == key).count() > merged;
     keys.iter().enumerate().filter(|(_, key)| is_twice(key)).collect()
 }
 
 const NO_SELECTOR: &str = "must not be specified when labelSelector is not set";
 
-pub fn tolerations(errors: &mut FieldErrors, path: &Path, tolerations: &[Toleration]) {
+pub fn tolerations(errors: &mut FieldErrors, path: &Path, tolerations: &[Toleration], features: &Features) {
     for (index, toleration) in tolerations.iter().enumerate() {
-        self::toleration(errors, &path.index(index), toleration);
+        self::toleration(errors, &path.index(index), toleration, features);
     }
 }
 
-fn toleration(errors: &mut FieldErrors, path: &Path, toleration: &Toleration) {
+fn toleration(errors: &mut FieldErrors, path: &Path, toleration: &Toleration, features: &Features) {
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
     let (key, operator, effect) = (text(&toleration.key), text(&toleration.operator), text(&toleration.effect));
     let operator_path = path.child("operator");
@@ -197,6 +198,11 @@ fn toleration(errors: &mut FieldErrors, path: &Path, toleration: &Toleration) {
         }
         "Exists" if !value.is_empty() => errors.invalid(&operator_path, value, "value must be empty when `operator` is 'Exists'"),
         "Exists" => {}
+        "Lt" | "Gt" if features.has(Gate::TaintTolerationComparisonOperators) => {
+            if !value.parse::<i64>().is_ok_and(|number| number.to_string() == value) {
+                errors.invalid(&path.child("value"), value, "must be a valid decimal integer in canonical form");
+            }
+        }
         other => errors.not_supported(&operator_path, other, &["Equal", "Exists"]),
     }
     taint_effect(errors, &path.child("effect"), &effect, true);
@@ -212,7 +218,7 @@ pub fn taint_effect(errors: &mut FieldErrors, path: &Path, effect: &str, may_be_
     }
 }
 
-pub fn topology_spread(errors: &mut FieldErrors, path: &Path, constraints: &[TopologySpreadConstraint]) {
+pub fn topology_spread(errors: &mut FieldErrors, path: &Path, constraints: &[TopologySpreadConstraint], features: &Features) {
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);
         if constraint.max_skew <= 0 {
@@ -238,12 +244,12 @@ pub fn topology_spread(errors: &mut FieldErrors, path: &Path, constraints: &[Top
         {
             super::one_of_present(errors, &path.child(name), policy.as_deref(), &["Honor", "Ignore"]);
         }
-        spread_keys(errors, &path.child("matchLabelKeys"), constraint);
+        spread_keys(errors, &path.child("matchLabelKeys"), constraint, features);
         selectors::label_selector(errors, &path.child("labelSelector"), constraint.label_selector.as_ref());
     }
 }
 
-fn spread_keys(errors: &mut FieldErrors, path: &Path, constraint: &TopologySpreadConstraint) {
+fn spread_keys(errors: &mut FieldErrors, path: &Path, constraint: &TopologySpreadConstraint, features: &Features) {
     let keys = constraint.match_label_keys.as_deref().unwrap_or_default();
     if !keys.is_empty() && constraint.label_selector.is_none() {
         errors.forbidden(path, NO_SELECTOR);
@@ -251,7 +257,8 @@ fn spread_keys(errors: &mut FieldErrors, path: &Path, constraint: &TopologySprea
     for (index, key) in keys.iter().enumerate() {
         each(errors, &path.index(index), key, names::qualified_name(key));
     }
-    for (index, key) in selected_twice(keys, constraint.label_selector.as_ref()) {
+    let merged = usize::from(features.has(Gate::MatchLabelKeysInPodTopologySpreadSelectorMerge));
+    for (index, key) in selected_twice(keys, constraint.label_selector.as_ref(), merged) {
         errors.invalid(&path.index(index), key, "exists in both matchLabelKeys and labelSelector");
     }
 }

@@ -1,12 +1,13 @@
 //! Rules on security contexts of pods and containers.
 
 use api::core::v1::{AppArmorProfile, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
 use super::{each_int, one_of_present, required, shown, windows};
 
 /// The context of the pod itself.
-pub fn pod(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
+pub fn pod(errors: &mut FieldErrors, path: &Path, spec: &PodSpec, features: &Features) {
     let Some(context) = &spec.security_context else { return };
     for (name, id) in [("fsGroup", context.fs_group), ("runAsUser", context.run_as_user), ("runAsGroup", context.run_as_group)] {
         id_number(errors, &path.child(name), id);
@@ -20,7 +21,10 @@ pub fn pod(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
     windows::options(errors, &path.child("windowsOptions"), context.windows_options.as_ref());
     app_armor(errors, &path.child("appArmorProfile"), context.app_armor_profile.as_ref());
     one_of_present(errors, &path.child("supplementalGroupsPolicy"), context.supplemental_groups_policy.as_deref(), &["Merge", "Strict"]);
-    one_of_present(errors, &path.child("seLinuxChangePolicy"), context.se_linux_change_policy.as_deref(), &["MountOption", "Recursive"]);
+    // `uncontrolled` checks the gate for MountOption itself.
+    let policy = context.se_linux_change_policy.as_deref().filter(|policy| *policy != "MountOption");
+    let policies: &[&str] = if features.has(Gate::SELinuxMount) { &["MountOption", "Recursive"] } else { &["Recursive"] };
+    one_of_present(errors, &path.child("seLinuxChangePolicy"), policy, policies);
 }
 
 fn sysctls(errors: &mut FieldErrors, path: &Path, context: &PodSecurityContext, spec: &PodSpec) {

@@ -132,6 +132,7 @@ fn own_sources(errors: &mut FieldErrors, path: &Path, name: &str, volume: &Volum
             if let Some(source) = &volume.secret {
                 required(errors, &path.child("secretName"), source.secret_name.as_deref().unwrap_or_default(), "");
                 mode(errors, &path.child("defaultMode"), source.default_mode);
+                owner(errors, &path, "defaultUser", source.default_user);
                 projected::items(errors, &path.child("items"), source.items.as_deref());
             }
         }
@@ -139,12 +140,14 @@ fn own_sources(errors: &mut FieldErrors, path: &Path, name: &str, volume: &Volum
             if let Some(source) = &volume.config_map {
                 required(errors, &path.child("name"), &source.name, "");
                 mode(errors, &path.child("defaultMode"), source.default_mode);
+                owner(errors, &path, "defaultUser", source.default_user);
                 projected::items(errors, &path.child("items"), source.items.as_deref());
             }
         }
         "downwardAPI" => {
             if let Some(source) = &volume.downward_api {
                 mode(errors, &path.child("defaultMode"), source.default_mode);
+                owner(errors, &path, "defaultUser", source.default_user);
                 projected::downward_files(errors, &path, source.items.as_deref());
             }
         }
@@ -176,6 +179,9 @@ fn empty_dir(errors: &mut FieldErrors, path: &Path, source: &EmptyDirVolumeSourc
     {
         errors.forbidden(&path.child("sizeLimit"), "SizeLimit field must be a valid resource quantity");
     }
+    if let Some(mode) = source.mode.filter(|mode| !(0..=0o1777).contains(mode)) {
+        errors.invalid(&path.child("mode"), mode, "must be a number between 0 and 01777 (octal), both inclusive");
+    }
 }
 
 fn csi(errors: &mut FieldErrors, path: &Path, source: &CSIVolumeSource) {
@@ -196,4 +202,11 @@ fn claim_template(errors: &mut FieldErrors, path: &Path, template: Option<&Persi
     };
     metadata::of_claim_template(errors, &path.child("metadata"), template.metadata.as_ref());
     claims::claim_spec(errors, &path.child("spec"), &template.spec);
+}
+
+/// The user that owns a projected file.
+pub fn owner(errors: &mut FieldErrors, path: &Path, field: &str, user: Option<i64>) {
+    if let Some(user) = user {
+        super::each_int(errors, &path.child(field), user, names::in_range(user, 0, i32::MAX.into()));
+    }
 }

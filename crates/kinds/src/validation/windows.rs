@@ -150,7 +150,9 @@ fn windows_pod(errors: &mut FieldErrors, path: &Path, spec: &PodSpec) {
 
 /// The fields of a security context that may not be there.
 fn forbid(errors: &mut FieldErrors, path: &Path, context: Value, fields: &[&str], detail: &str) {
-    for field in fields.iter().filter(|field| !context[**field].is_null()) {
+    for field in
+        fields.iter().filter(|field| if **field == "sysctls" { context["sysctls"][0].is_object() } else { !context[**field].is_null() })
+    {
         errors.forbidden(&path.child("securityContext").child(field), detail);
     }
 }

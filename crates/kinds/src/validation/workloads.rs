@@ -1,15 +1,24 @@
 //! Rules that workloads share: on their selectors, and on the counts in their status (pkg/apis/apps/validation).
 
+use api::core::v1::PodTemplateSpec;
 use api::meta::v1::LabelSelector;
 use api::{FieldErrors, Path};
 
-use super::{not_negative_opt, selectors};
+use super::{not_negative_opt, pod_template, selectors};
 
-/// A workload's selector: well formed, and never everything. Absent and empty are the same here: upstream's message for the absent one.
-pub fn selector(errors: &mut FieldErrors, path: &Path, selector: &LabelSelector) {
-    selectors::label_selector(errors, path, Some(selector));
-    if selectors::is_empty(selector) {
-        errors.required(path, "");
+/// A selector that is valid, not empty, and matches the template. An absent one decodes as empty, and is reported as absent.
+pub fn selector(errors: &mut FieldErrors, path: &Path, selector: &LabelSelector, template: &PodTemplateSpec, kind: &str) {
+    let (at, before) = (path.child("selector"), errors.0.len());
+    selectors::label_selector(errors, &at, Some(selector));
+    if errors.0.len() > before {
+        if kind != "DaemonSet" {
+            errors.invalid(&at, &super::shown(selector), if kind == "StatefulSet" { "" } else { "invalid label selector" });
+        }
+    } else if selectors::is_empty(selector) {
+        errors.required(&at, "");
+        pod_template::selected(errors, &path.child("template"), template, None);
+    } else {
+        pod_template::selected(errors, &path.child("template"), template, Some(selector));
     }
 }
 
@@ -33,7 +42,7 @@ impl Counts<'_> {
             not_negative_opt(errors, &path.child(field), count);
         }
         for (field, count) in parts() {
-            if let Some(count) = count.filter(|count| *count > self.replicas) {
+            if let Some(count) = count.or(Some(0)).filter(|count| *count > self.replicas) {
                 errors.invalid(&path.child(field), count, "cannot be greater than status.replicas");
             }
         }

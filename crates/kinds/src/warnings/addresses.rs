@@ -3,19 +3,19 @@
 use std::net::IpAddr;
 
 use api::Path;
+use api::features::Features;
 
-/// The form without leading zeros, in which an IPv4 address in an IPv6 one is plain IPv4.
-fn plain(ip: IpAddr) -> IpAddr {
-    ip.to_canonical()
-}
+use crate::changes;
 
-pub fn ip(path: &Path, text: &str, found: &mut Vec<String>) {
-    let Ok(ip) = text.parse::<IpAddr>() else { return };
-    if plain(ip) != ip {
-        let ip = plain(ip);
-        found.push(format!(
-            "{path}: non-standard IP address {text:?} will be considered invalid in a future Kubernetes release: use \"{ip}\""
-        ));
+pub fn ip(path: &Path, text: &str, found: &mut Vec<String>, features: &Features) {
+    let Some(ip) = crate::validation::addresses::parse(text) else { return };
+    if text.parse::<IpAddr>() != Ok(ip) {
+        let verdict = if features.includes(changes::MESSAGES_1_36) {
+            "is invalid"
+        } else {
+            "will be considered invalid in a future Kubernetes release"
+        };
+        found.push(format!("{path}: non-standard IP address {text:?} {verdict}: use \"{ip}\""));
     } else if ip.to_string() != text {
         found.push(format!("{path}: IPv6 address {text:?} should be in RFC 5952 canonical format (\"{ip}\")"));
     }

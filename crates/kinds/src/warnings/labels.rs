@@ -77,5 +77,7 @@ pub fn volume(path: &Path, volume: &Volume, found: &mut Vec<String>) {
 }
 
 pub fn persistent_volume(path: &Path, spec: &PersistentVolumeSpec, found: &mut Vec<String>) {
-    source(path, spec, found);
+    if spec.flocker.is_none() && spec.quobyte.is_none() {
+        source(path, spec, found);
+    }
 }

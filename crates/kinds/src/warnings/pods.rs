@@ -1,6 +1,7 @@
 //! What the writer of a pod or of a template for pods is warned of (pkg/api/pod/warnings.go).
 
 use api::core::v1::{Affinity, Container, PodAffinityTerm, PodSpec};
+use api::features::Features;
 use api::meta::v1::ObjectMeta;
 use api::{Path, names};
 
@@ -11,7 +12,7 @@ use crate::validation::visit;
 
 const NO_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
-pub fn warn(pod: &PodOf<'_>, found: &mut Vec<String>) {
+pub fn warn(pod: &PodOf<'_>, found: &mut Vec<String>, features: &Features) {
     let Some(spec) = pod.spec else { return };
     let path = pod.path.child("spec");
     let meta = pod.meta.cloned().unwrap_or_default();
@@ -37,10 +38,10 @@ pub fn warn(pod: &PodOf<'_>, found: &mut Vec<String>) {
         selectors(&path.child("affinity"), affinity, found);
     }
     for (index, server) in spec.dns_config.iter().flat_map(|config| config.nameservers.iter().flatten()).enumerate() {
-        addresses::ip(&path.child("dnsConfig").child("nameservers").index(index), server, found);
+        addresses::ip(&path.child("dnsConfig").child("nameservers").index(index), server, found, features);
     }
     for (index, alias) in spec.host_aliases.iter().flatten().enumerate() {
-        addresses::ip(&path.child("hostAliases").index(index).child("ip"), &alias.ip, found);
+        addresses::ip(&path.child("hostAliases").index(index).child("ip"), &alias.ip, found, features);
     }
 }
 

@@ -27,13 +27,13 @@ pub fn pod_of(object: &dyn Object) -> Option<PodOf<'_>> {
 fn template_of(object: &dyn Object) -> Option<(&'static str, &PodTemplateSpec)> {
     let in_spec = |template| Some(("spec.template", template));
     if let Some(object) = object.get::<Deployment>() {
-        in_spec(&object.spec.as_ref()?.template)
+        in_spec(&object.spec.template)
     } else if let Some(object) = object.get::<ReplicaSet>() {
-        in_spec(object.spec.as_ref()?.template.as_ref()?)
+        in_spec(object.spec.template.as_ref()?)
     } else if let Some(object) = object.get::<DaemonSet>() {
-        in_spec(&object.spec.as_ref()?.template)
+        in_spec(&object.spec.template)
     } else if let Some(object) = object.get::<StatefulSet>() {
-        in_spec(&object.spec.as_ref()?.template)
+        in_spec(&object.spec.template)
     } else if let Some(object) = object.get::<Job>() {
         in_spec(&object.spec.as_ref()?.template)
     } else if let Some(object) = object.get::<ReplicationController>() {

@@ -1,12 +1,14 @@
 //! The rules of a definition, checked when it is written: they must compile, no object that the schema lets in may make them too expensive,
 //! and the schema's defaults must keep them.
 
+use api::features::Features;
 use api::{FieldErrors, Path};
 use cel::{Bounded, Program, Type};
 use serde_json::Value;
 
 use super::run::run_on_default;
 use super::{OLD_SELF, RULES, Rules, env, has_any, own, part, path as field_path, text, types};
+use crate::changes;
 use crate::custom::structure::flag;
 use crate::expressions::REQUEST_BUDGET;
 
@@ -17,6 +19,7 @@ const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldV
 
 struct Check<'e, 's> {
     errors: &'e mut FieldErrors,
+    features: &'e Features,
     total: u64,
     /// Rules with more than a hundredth of all that is allowed.
     dear: Vec<(u64, Path)>,
@@ -37,7 +40,7 @@ struct SchemaPosition {
 }
 
 /// `path` is that of the schema.
-pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
+pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value, features: &Features) {
     if !has_any(schema) {
         return;
     }
@@ -45,7 +48,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value) {
     texts(errors, path, schema);
     // What compiles is only known of a schema that is right itself.
     let Some(declared) = types::of(schema, true).filter(|_| errors.0.len() == before) else { return };
-    let mut check = Check { errors, total: 0, dear: Vec::new(), defaults: Vec::new() };
+    let mut check = Check { errors, features, total: 0, dear: Vec::new(), defaults: Vec::new() };
     check.schema(&SchemaPosition { path: path.clone(), count: Some(1), lost_in: None, is_in_map: false }, schema, &declared.value);
     if check.total > TOTAL_LIMIT {
         check.dear.sort_by(|(a, _), (b, _)| b.cmp(a));
@@ -171,7 +174,8 @@ impl<'s> Check<'_, 's> {
     }
 
     fn rule(&mut self, place: &SchemaPosition, path: &Path, schema: &Value, rule: &Value, value: &Bounded) {
-        let env = env(value, rule);
+        let bounded = if self.features.includes(changes::CEL_NAME_LENGTH) { with_bounded_names(value) } else { None };
+        let env = crate::expressions::for_new(env(bounded.as_ref().unwrap_or(value), rule), self.features);
         let count = place.count.unwrap_or_else(|| types::most(types::of(schema, false).map_or(1, |declared| declared.least)));
         match env.compile(text(rule, "rule")) {
             Err(error) => self.errors.invalid(&path.child("rule"), rule, &format!("compilation failed: {error}")),
@@ -217,4 +221,18 @@ impl<'s> Check<'_, 's> {
             self.dear.push((cost, path.clone()));
         }
     }
+}
+
+/// The type of a resource whose name and generateName have at most 253 characters; `None` for other types.
+fn with_bounded_names(value: &Bounded) -> Option<Bounded> {
+    let fields_of = |ty: &Type| if let Type::Object(object) = ty { Some(object.fields.clone()) } else { None };
+    let mut fields = fields_of(&value.ty).filter(|fields| fields.contains_key("apiVersion") && fields.contains_key("kind"))?;
+    let metadata = &mut fields.get_mut("metadata")?.value.ty;
+    let mut names = fields_of(metadata)?;
+    for name in ["name", "generateName"] {
+        let size = &mut names.get_mut(name)?.value.max;
+        *size = (*size).min(253);
+    }
+    *metadata = Type::of_schema(names);
+    Some(Bounded { ty: Type::of_schema(fields), max: value.max })
 }

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 pub use definition::check;
 pub use run::run;
+pub use types::escaped;
 
 /// The type of the objects of a version.
 pub fn type_of(schema: &Value) -> Option<Type> {

@@ -19,7 +19,7 @@ fn schema(rules: Value) -> Value {
 
 fn written(schema: &Value) -> Vec<String> {
     let mut errors = FieldErrors::default();
-    check(&mut errors, &Path::new("schema"), schema);
+    check(&mut errors, &Path::new("schema"), schema, &Default::default());
     errors.0.iter().map(ToString::to_string).collect()
 }
 

@@ -10,7 +10,7 @@ mod validating_admission_policy_binding;
 mod validating_webhook_configuration;
 mod webhooks;
 
-pub(super) use self::webhooks::client as webhook_client;
+pub(super) use self::webhooks::{client as webhook_client, review_versions};
 use crate::row::{Row, TypedRow};
 use crate::row_version::version_row;
 

@@ -1,6 +1,7 @@
 //! MutatingAdmissionPolicy.
 
 use api::admissionregistration::v1::MutatingAdmissionPolicy;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -23,13 +24,13 @@ impl Kind for MutatingAdmissionPolicy {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         set(&mut spec.failure_policy, "Fail".to_owned());
         webhooks::default_match(spec.match_constraints.as_mut());
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let (path, spec) = (Path::new("spec"), self.spec.clone().unwrap_or_default());
         let policy = Policy {
             failure_policy: spec.failure_policy.as_deref(),
@@ -38,7 +39,7 @@ impl Kind for MutatingAdmissionPolicy {
             conditions: spec.match_conditions.as_deref().unwrap_or_default(),
             variables: spec.variables.as_deref().unwrap_or_default(),
         };
-        let env = crate::expressions::with_changes(policies::policy(errors, &path, &policy));
+        let env = crate::expressions::with_changes(policies::policy(errors, &path, &policy, features));
         policies::mutating_operations(errors, &path.child("matchConstraints"), spec.match_constraints.as_ref());
         let mutations = spec.mutations.as_deref().unwrap_or_default();
         if mutations.is_empty() {

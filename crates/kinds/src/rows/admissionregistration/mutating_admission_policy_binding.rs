@@ -1,6 +1,7 @@
 //! MutatingAdmissionPolicyBinding.
 
 use api::admissionregistration::v1::MutatingAdmissionPolicyBinding;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -20,13 +21,13 @@ impl Kind for MutatingAdmissionPolicyBinding {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         if let Some(spec) = self.spec.as_mut() {
             webhooks::default_match(spec.match_resources.as_mut());
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let (path, spec) = (Path::new("spec"), self.spec.clone().unwrap_or_default());
         let policy = spec.policy_name.as_deref().unwrap_or_default();
         policies::binding(errors, &path, policy, spec.param_ref.as_ref(), spec.match_resources.as_ref());

@@ -1,6 +1,7 @@
 //! MutatingWebhookConfiguration.
 
 use api::admissionregistration::v1::MutatingWebhookConfiguration;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::Value;
 
@@ -21,15 +22,15 @@ impl Kind for MutatingWebhookConfiguration {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         for webhook in self.webhooks.iter_mut().flatten() {
             webhooks::default_webhook!(webhook);
             set(&mut webhook.reinvocation_policy, "Never".to_owned());
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        webhooks::validate(errors, self.webhooks.iter().flatten().map(|webhook| webhooks::view!(webhook)));
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        webhooks::validate(errors, self.webhooks.iter().flatten().map(|webhook| webhooks::view!(webhook)), features);
         for (index, webhook) in self.webhooks.iter().flatten().enumerate() {
             let path = Path::new("webhooks").index(index).child("reinvocationPolicy");
             one_of_present(errors, &path, webhook.reinvocation_policy.as_deref(), &["IfNeeded", "Never"]);

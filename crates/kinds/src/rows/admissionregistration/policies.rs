@@ -1,6 +1,7 @@
 //! Rules that admission policies share (pkg/apis/admissionregistration/validation).
 
 use api::admissionregistration::v1::{MatchCondition, MatchResources, Mutation, ParamKind, ParamRef, Variable};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 
 use cel::Env;
@@ -19,7 +20,7 @@ pub struct Policy<'a> {
 }
 
 /// Gives what the policy's other expressions may name.
-pub fn policy(errors: &mut FieldErrors, path: &Path, policy: &Policy<'_>) -> Env {
+pub fn policy(errors: &mut FieldErrors, path: &Path, policy: &Policy<'_>, features: &Features) -> Env {
     one_of(errors, &path.child("failurePolicy"), policy.failure_policy, &["Fail", "Ignore"]);
     if let Some(kind) = policy.param_kind {
         param_kind(errors, &path.child("paramKind"), kind);
@@ -35,7 +36,7 @@ pub fn policy(errors: &mut FieldErrors, path: &Path, policy: &Policy<'_>) -> Env
         }
     }
     let has_params = policy.param_kind.is_some();
-    rules::conditions(errors, &path.child("matchConditions"), policy.conditions, has_params);
+    rules::conditions(errors, &path.child("matchConditions"), policy.conditions, has_params, features);
     for (index, variable) in policy.variables.iter().enumerate() {
         let path = path.child("variables").index(index);
         match variable.name.trim() {
@@ -47,7 +48,7 @@ pub fn policy(errors: &mut FieldErrors, path: &Path, policy: &Policy<'_>) -> Env
         }
         required(errors, &path.child("expression"), variable.expression.trim(), "expression is not specified");
     }
-    let env = expressions::env(Names { params: has_params, authorizer: true }, &cel::Type::Dyn);
+    let env = expressions::for_new(expressions::env(Names { params: has_params, authorizer: true }, &cel::Type::Dyn), features);
     let all = policy.variables.iter().map(|variable| (variable.name.as_str(), variable.expression.as_str()));
     let mut index = 0;
     expressions::variables(env, all, |compiled| {

@@ -1,6 +1,7 @@
 //! Rules on what webhooks and policies match: requests by operation, group, version and resource (pkg/apis/admissionregistration/validation).
 
 use api::admissionregistration::v1::{MatchCondition, MatchResources, NamedRuleWithOperations, RuleWithOperations};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 
 use crate::expressions::{self, Names};
@@ -98,11 +99,11 @@ fn named_rule(errors: &mut FieldErrors, path: &Path, named: &NamedRuleWithOperat
 }
 
 /// Conditions on the request itself.
-pub fn conditions(errors: &mut FieldErrors, path: &Path, conditions: &[MatchCondition], has_params: bool) {
+pub fn conditions(errors: &mut FieldErrors, path: &Path, conditions: &[MatchCondition], has_params: bool, features: &Features) {
     if conditions.is_empty() {
         return;
     }
-    let env = expressions::env(Names { params: has_params, authorizer: true }, &cel::Type::Dyn);
+    let env = expressions::for_new(expressions::env(Names { params: has_params, authorizer: true }, &cel::Type::Dyn), features);
     if conditions.len() > 64 {
         errors.too_many(path, conditions.len(), 64);
     }

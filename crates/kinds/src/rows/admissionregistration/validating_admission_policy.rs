@@ -1,6 +1,7 @@
 //! ValidatingAdmissionPolicy.
 
 use api::admissionregistration::v1::{AuditAnnotation, ValidatingAdmissionPolicy, Validation};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use cel::{Env, Type};
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use crate::expressions;
 use crate::kind::{Column, Kind, KindInfo, Scope, Subresource};
 use crate::printing::{AGE, NAME, age, column, name};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::{each, one_of_present, required, shown};
+use crate::validation::{conditions, each, one_of_present, required, shown};
 
 impl Kind for ValidatingAdmissionPolicy {
     const INFO: KindInfo = KindInfo {
@@ -26,7 +27,7 @@ impl Kind for ValidatingAdmissionPolicy {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         set(&mut spec.failure_policy, "Fail".to_owned());
         webhooks::default_match(spec.match_constraints.as_mut());
@@ -35,7 +36,7 @@ impl Kind for ValidatingAdmissionPolicy {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let (path, spec) = (Path::new("spec"), self.spec.clone().unwrap_or_default());
         let policy = Policy {
             failure_policy: spec.failure_policy.as_deref(),
@@ -44,7 +45,7 @@ impl Kind for ValidatingAdmissionPolicy {
             conditions: spec.match_conditions.as_deref().unwrap_or_default(),
             variables: spec.variables.as_deref().unwrap_or_default(),
         };
-        let env = policies::policy(errors, &path, &policy);
+        let env = policies::policy(errors, &path, &policy, features);
         let (validations, notes) = (spec.validations.as_deref().unwrap_or_default(), spec.audit_annotations.as_deref().unwrap_or_default());
         if validations.is_empty() && notes.is_empty() {
             for field in ["validations", "auditAnnotations"] {
@@ -55,6 +56,16 @@ impl Kind for ValidatingAdmissionPolicy {
             self::validation(errors, &path.child("validations").index(index), validation, &env);
         }
         audit_annotations(errors, &path.child("auditAnnotations"), notes, self.metadata.name.as_deref().unwrap_or_default(), &env);
+    }
+
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
+        let Some(status) = &self.status else { return };
+        for (index, warning) in status.type_checking.iter().flat_map(|checking| checking.expression_warnings.iter().flatten()).enumerate() {
+            let path = Path::new("status.typeChecking.expressionWarnings").index(index);
+            required(errors, &path.child("warning"), &warning.warning, "");
+            required(errors, &path.child("fieldRef"), warning.field_ref.trim(), "");
+        }
+        conditions::conditions(errors, &Path::new("status.conditions"), status.conditions.as_deref().unwrap_or_default());
     }
 
     fn columns() -> &'static [Column] {

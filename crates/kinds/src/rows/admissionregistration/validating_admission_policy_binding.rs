@@ -1,6 +1,7 @@
 //! ValidatingAdmissionPolicyBinding.
 
 use api::admissionregistration::v1::ValidatingAdmissionPolicyBinding;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -20,11 +21,11 @@ impl Kind for ValidatingAdmissionPolicyBinding {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         webhooks::default_match(self.spec.match_resources.as_mut());
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let (path, spec) = (Path::new("spec"), &self.spec);
         policies::binding(errors, &path, &spec.policy_name, spec.param_ref.as_ref(), spec.match_resources.as_ref());
         policies::actions(errors, &path.child("validationActions"), &spec.validation_actions);

@@ -2,6 +2,7 @@
 
 use api::FieldErrors;
 use api::admissionregistration::v1::ValidatingWebhookConfiguration;
+use api::features::Features;
 use serde_json::Value;
 
 use super::webhooks;
@@ -19,14 +20,14 @@ impl Kind for ValidatingWebhookConfiguration {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         for webhook in self.webhooks.iter_mut().flatten() {
             webhooks::default_webhook!(webhook);
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        webhooks::validate(errors, self.webhooks.iter().flatten().map(|webhook| webhooks::view!(webhook)));
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        webhooks::validate(errors, self.webhooks.iter().flatten().map(|webhook| webhooks::view!(webhook)), features);
     }
 
     all_is_spec!();

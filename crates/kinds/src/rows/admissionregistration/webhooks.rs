@@ -1,6 +1,7 @@
 //! What webhooks of both kinds share (pkg/apis/admissionregistration).
 
 use api::admissionregistration::v1::{MatchCondition, MatchResources, RuleWithOperations, WebhookClientConfig};
+use api::features::Features;
 use api::meta::v1::{LabelSelector, ObjectMeta};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
@@ -89,11 +90,11 @@ pub struct Webhook<'a> {
     pub conditions: &'a [MatchCondition],
 }
 
-pub fn validate<'a>(errors: &mut FieldErrors, webhooks: impl Iterator<Item = Webhook<'a>>) {
+pub fn validate<'a>(errors: &mut FieldErrors, webhooks: impl Iterator<Item = Webhook<'a>>, features: &Features) {
     let mut seen: Vec<&str> = Vec::new();
     for (index, webhook) in webhooks.enumerate() {
         let path = Path::new("webhooks").index(index);
-        validate_one(errors, &path, &webhook);
+        validate_one(errors, &path, &webhook, features);
         if !webhook.name.is_empty() && seen.contains(&webhook.name) {
             errors.duplicate(&path.child("name"), webhook.name);
         }
@@ -101,7 +102,7 @@ pub fn validate<'a>(errors: &mut FieldErrors, webhooks: impl Iterator<Item = Web
     }
 }
 
-fn validate_one(errors: &mut FieldErrors, path: &Path, webhook: &Webhook<'_>) {
+fn validate_one(errors: &mut FieldErrors, path: &Path, webhook: &Webhook<'_>, features: &Features) {
     let name_path = path.child("name");
     required_text(errors, &name_path, webhook.name, names::dns_subdomain);
     if !webhook.name.is_empty() && webhook.name.split('.').count() < 3 {
@@ -122,11 +123,11 @@ fn validate_one(errors: &mut FieldErrors, path: &Path, webhook: &Webhook<'_>) {
     selectors::label_selector(errors, &path.child("namespaceSelector"), webhook.namespace_selector);
     selectors::label_selector(errors, &path.child("objectSelector"), webhook.object_selector);
     client(errors, &path.child("clientConfig"), webhook.client_config);
-    rules::conditions(errors, &path.child("matchConditions"), webhook.conditions, false);
+    rules::conditions(errors, &path.child("matchConditions"), webhook.conditions, false, features);
     review_versions(errors, &path.child("admissionReviewVersions"), webhook.review_versions);
 }
 
-fn review_versions(errors: &mut FieldErrors, path: &Path, versions: &[String]) {
+pub fn review_versions(errors: &mut FieldErrors, path: &Path, versions: &[String]) {
     if versions.is_empty() {
         errors.required(path, "must specify one of v1, v1beta1");
         return;

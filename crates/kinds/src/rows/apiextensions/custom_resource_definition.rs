@@ -1,5 +1,6 @@
 //! CustomResourceDefinition: the row of the rows that come at run time. Its rules are in `rules`, `schemas` and `structure`.
 
+use api::features::Features;
 use api::meta::v1::Time;
 use api::{FieldErrors, Path};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, CustomResourceDefinitionCondition};
@@ -27,7 +28,7 @@ impl Kind for CustomResourceDefinition {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = &mut self.spec;
         let names = &mut spec.names;
         if !names.kind.is_empty() {
@@ -45,13 +46,13 @@ impl Kind for CustomResourceDefinition {
         self.status.get_or_insert_default();
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         let stored = self.spec.versions.iter().filter(|version| version.storage).map(|version| version.name.clone()).collect();
         let status = self.status.insert(Default::default());
         status.stored_versions = Some(stored);
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.status = old.status.clone();
         let stored = self.status.get_or_insert_default().stored_versions.get_or_insert_default();
         for version in self.spec.versions.iter().filter(|version| version.storage) {
@@ -61,8 +62,12 @@ impl Kind for CustomResourceDefinition {
         }
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
+        let stored = self.status.get_or_insert_default().stored_versions.get_or_insert_default();
+        if stored.is_empty() {
+            stored.extend(old.spec.versions.iter().filter(|version| version.storage).map(|version| version.name.clone()));
+        }
     }
 
     /// Upstream: apiextensions-apiserver/pkg/registry/customresourcedefinition/etcd.go, Delete.
@@ -84,7 +89,7 @@ impl Kind for CustomResourceDefinition {
         });
     }
 
-    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, old: Option<&Self>, _: &Features) -> Vec<String> {
         let formats = |crd: &Self| {
             let mut found = Vec::new();
             crd.spec.versions.iter().for_each(|version| unknown_formats(&shown(&version.schema), &mut found));
@@ -100,15 +105,19 @@ impl Kind for CustomResourceDefinition {
         self.spec != old.spec
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        rules::definition(errors, self);
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        rules::definition(errors, self, features);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
+        rules::name(errors, self);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         rules::update(errors, self, old);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         if let Some(names) = self.status.as_ref().and_then(|status| status.accepted_names.as_ref()) {
             rules::names_rules(errors, &Path::new("status").child("acceptedNames"), names);
         }

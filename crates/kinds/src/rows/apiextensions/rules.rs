@@ -1,13 +1,14 @@
 //! Rules on definitions (apiextensions/validation: ValidateCustomResourceDefinition). Those on their versions are in `versions`.
 
 use api::admissionregistration::v1::{ServiceReference, WebhookClientConfig};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames,
 };
 
 use super::versions;
-use crate::rows::admissionregistration::webhook_client;
+use crate::rows::admissionregistration::{review_versions, webhook_client};
 use crate::validation::{immutable, one_of, required};
 
 const APPROVED: &str = "api-approved.kubernetes.io";
@@ -19,12 +20,9 @@ pub fn joined(errors: &mut FieldErrors, path: &Path, value: &str, problems: &[St
     }
 }
 
-pub fn definition(errors: &mut FieldErrors, crd: &CustomResourceDefinition) {
+pub fn definition(errors: &mut FieldErrors, crd: &CustomResourceDefinition, features: &Features) {
     let (path, spec) = (Path::new("spec"), &crd.spec);
-    let name = crd.metadata.name.as_deref().unwrap_or_default();
-    if name != format!("{}.{}", spec.names.plural, spec.group) {
-        errors.invalid(&Path::new("metadata").child("name"), name, "must be spec.names.plural+\".\"+spec.group");
-    }
+
     let problems = names::dns_subdomain(&spec.group);
     if spec.group.is_empty() {
         errors.required(&path.child("group"), "");
@@ -33,7 +31,7 @@ pub fn definition(errors: &mut FieldErrors, crd: &CustomResourceDefinition) {
     }
     joined(errors, &path.child("group"), &spec.group, if spec.group.is_empty() { &[] } else { &problems });
     one_of(errors, &path.child("scope"), Some(&spec.scope), &["Cluster", "Namespaced"]);
-    versions::check(errors, &path, spec);
+    versions::check(errors, &path, spec, features);
     let names_path = path.child("names");
     names_rules(errors, &names_path, &spec.names);
     for (field, name) in [
@@ -103,8 +101,8 @@ fn conversion(errors: &mut FieldErrors, path: &Path, conversion: &CustomResource
     }
     if versions.is_empty() {
         errors.required(&versions_path, "");
-    } else if !versions.iter().any(|version| matches!(version.as_str(), "v1" | "v1beta1")) {
-        errors.invalid(&versions_path, versions.join(","), "must include at least one of v1, v1beta1");
+    } else {
+        review_versions(errors, &versions_path, versions);
     }
 }
 
@@ -145,5 +143,13 @@ pub fn update(errors: &mut FieldErrors, crd: &CustomResourceDefinition, old: &Cu
              migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
         );
         errors.invalid(&status.child("storedVersions").index(index), name, &detail);
+    }
+}
+
+pub fn name(errors: &mut FieldErrors, crd: &CustomResourceDefinition) {
+    let spec = &crd.spec;
+    let name = crd.metadata.name.as_deref().unwrap_or_default();
+    if name != format!("{}.{}", spec.names.plural, spec.group) {
+        errors.invalid(&Path::new("metadata").child("name"), name, "must be spec.names.plural+\".\"+spec.group");
     }
 }

@@ -1,5 +1,6 @@
 //! Rules on the schema of a definition's version, beside those on its structure (apiextensions/validation: ValidateCustomResourceDefinitionOpenAPISchema).
 
+use api::features::Features;
 use api::field::FieldErrorKind;
 use api::{FieldErrors, Path};
 use serde_json::Value;
@@ -16,7 +17,7 @@ const MAP_KEYS: &str = "x-kubernetes-list-map-keys";
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 
 /// `path` is that of what holds the schema.
-pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value, has_status: bool) {
+pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value, has_status: bool, features: &Features) {
     let root = path.child("openAPIV3Schema");
     if has_status {
         status_can_be_taken_out(errors, &root, schema);
@@ -32,7 +33,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, schema: &Value, has_status: 
     rules(errors, &root, schema, None);
     // Expressions are only compiled for a schema that is right.
     if errors.0.len() == before {
-        custom::rules::check(errors, &root, schema);
+        custom::rules::check(errors, &root, schema, features);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Rules on the versions of a definition.
 
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceColumnDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionVersion, CustomResourceSubresourceScale,
@@ -24,7 +25,7 @@ struct Same {
     fields: bool,
 }
 
-pub fn check(errors: &mut FieldErrors, path: &Path, spec: &CustomResourceDefinitionSpec) {
+pub fn check(errors: &mut FieldErrors, path: &Path, spec: &CustomResourceDefinitionSpec, features: &Features) {
     let (list, list_path) = (&spec.versions, path.child("versions"));
     let same = |part: fn(&CustomResourceDefinitionVersion) -> Value| list.iter().all(|version| part(version) == part(&list[0]));
     let same = Same {
@@ -35,7 +36,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, spec: &CustomResourceDefinit
     };
     for (index, own) in list.iter().enumerate() {
         joined(errors, &list_path.index(index).child("name"), &own.name, &names::dns_1035_label(&own.name));
-        version(errors, path, (index, own), &same);
+        version(errors, path, (index, own), &same, features);
     }
     if list.iter().enumerate().any(|(index, version)| list[..index].iter().any(|other| other.name == version.name)) {
         errors.invalid(&list_path, "", "must contain unique version names");
@@ -45,7 +46,13 @@ pub fn check(errors: &mut FieldErrors, path: &Path, spec: &CustomResourceDefinit
     }
 }
 
-fn version(errors: &mut FieldErrors, path: &Path, (index, version): (usize, &CustomResourceDefinitionVersion), same: &Same) {
+fn version(
+    errors: &mut FieldErrors,
+    path: &Path,
+    (index, version): (usize, &CustomResourceDefinitionVersion),
+    same: &Same,
+    features: &Features,
+) {
     let subresources = version.subresources.as_ref();
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()).map(shown);
     let Some(mut schema) = schema else {
@@ -55,7 +62,7 @@ fn version(errors: &mut FieldErrors, path: &Path, (index, version): (usize, &Cus
     crate::custom::structure::make_whole(&mut schema);
     if index == 0 || !same.schema {
         let has_status = subresources.is_some_and(|subresources| subresources.status.is_some());
-        schemas::check(errors, &place(path, index, same.schema, "validation", "schema"), &schema, has_status);
+        schemas::check(errors, &place(path, index, same.schema, "validation", "schema"), &schema, has_status, features);
     }
     if index == 0 || !same.subresources {
         let path = place(path, index, same.subresources, "subresources", "subresources");

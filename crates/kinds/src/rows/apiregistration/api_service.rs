@@ -1,5 +1,6 @@
 //! APIService: a group version, and who serves it.
 
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ impl Kind for APIService {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         if let Some(service) = &mut self.spec.get_or_insert_default().service {
             set(&mut service.port, 443);
         }
@@ -32,7 +33,7 @@ impl Kind for APIService {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let (path, spec) = (Path::new("spec"), self.spec.clone().unwrap_or_default());
         let (group, version) = (spec.group.unwrap_or_default(), spec.version.unwrap_or_default());
         let name = self.metadata.name.as_deref().unwrap_or_default();
@@ -83,7 +84,7 @@ impl Kind for APIService {
         conditions(errors, self);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         conditions(errors, self);
     }
 

@@ -1,25 +1,32 @@
 //! ControllerRevision: a past template of a DaemonSet or StatefulSet.
 
 use api::apps::v1::ControllerRevision;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo};
 use crate::printing::{AGE, NAME, NONE, age, column, name};
-use crate::validation::{immutable, not_negative};
+use crate::validation::{immutable, not_negative_opt};
 
 impl Kind for ControllerRevision {
     const INFO: KindInfo =
         KindInfo { singular: "controllerrevision", schema: "io.k8s.api.apps.v1.ControllerRevision", ..KindInfo::of::<Self>() };
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        if self.data.is_none() {
-            errors.required(&Path::new("data"), "data is mandatory");
-        }
-        not_negative(errors, &Path::new("revision"), self.revision);
+    fn default_fields(&mut self, _: &Features) {
+        self.revision.get_or_insert_default();
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
+        if self.data.0.is_null() {
+            errors.required(&Path::new("data"), "data is mandatory");
+        } else if !self.data.0.is_object() {
+            errors.required(&Path::new("data"), "data must be a valid JSON object");
+        }
+        not_negative_opt(errors, &Path::new("revision"), self.revision);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("data"), &self.data, &old.data);
     }
 
@@ -37,6 +44,6 @@ impl Kind for ControllerRevision {
                 if group.is_empty() { format!("{kind}/{}", owner.name) } else { format!("{kind}.{group}/{}", owner.name) }
             },
         );
-        vec![name(&self.metadata), json!(owner), json!(self.revision), age(&self.metadata, now)]
+        vec![name(&self.metadata), json!(owner), json!(self.revision.unwrap_or(0)), age(&self.metadata, now)]
     }
 }

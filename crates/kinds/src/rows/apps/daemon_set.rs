@@ -1,6 +1,7 @@
 //! DaemonSet.
 
 use api::apps::v1::{DaemonSet, DaemonSetSpec};
+use api::features::Features;
 use api::{FieldErrors, IntOrString, Path};
 use serde_json::{Value, json};
 
@@ -23,8 +24,8 @@ impl Kind for DaemonSet {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
-        let spec = self.spec.get_or_insert_default();
+    fn default_fields(&mut self, _: &Features) {
+        let spec = &mut self.spec;
         set(&mut spec.revision_history_limit, 10);
         let strategy = spec.update_strategy.get_or_insert_default();
         set_text(&mut strategy.type_, "RollingUpdate");
@@ -37,20 +38,20 @@ impl Kind for DaemonSet {
         self.status.get_or_insert_default();
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(Default::default());
         let generation = template_generation(self).max(1);
         set_template_generation(self, generation);
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.status.clone_from(&old.status);
-        let is_changed = self.spec.as_ref().map(|spec| &spec.template) != old.spec.as_ref().map(|spec| &spec.template);
+        let is_changed = self.spec.template != old.spec.template;
         // One that an earlier release stored without it gets it with its next template.
         set_template_generation(self, template_generation(old).saturating_add(is_changed.into()));
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec.clone_from(&old.spec);
         set_template_generation(self, template_generation(old));
     }
@@ -59,25 +60,24 @@ impl Kind for DaemonSet {
         self.spec != old.spec
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        let none = DaemonSetSpec::default();
-        let (path, spec) = (Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
-        workloads::selector(errors, &path.child("selector"), &spec.selector);
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        let (path, spec) = (Path::new("spec"), &self.spec);
+
         let template_path = path.child("template");
-        pod_template::selected(errors, &template_path, &spec.template, &spec.selector);
-        pod_template::pod_template(errors, &template_path, &spec.template);
+        workloads::selector(errors, &path, &spec.selector, &spec.template, "DaemonSet");
+        pod_template::pod_template(errors, &template_path, &spec.template, features);
         pod_template::always_restarting(errors, &template_path, &spec.template, "DaemonSet");
         not_negative_opt(errors, &path.child("minReadySeconds"), spec.min_ready_seconds);
         not_negative_opt(errors, &path.child("revisionHistoryLimit"), spec.revision_history_limit);
         strategy_rules(errors, &path.child("updateStrategy"), spec);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
+        let (new, old) = (&self.spec, &old.spec);
         immutable(errors, &Path::new("spec").child("selector"), &new.selector, &old.selector);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let (status, old) = (self.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
         for (field, count) in [
             ("currentNumberScheduled", Some(status.current_number_scheduled)),
@@ -113,7 +113,7 @@ impl Kind for DaemonSet {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let (spec, status) = (self.spec.clone().unwrap_or_default(), self.status.clone().unwrap_or_default());
+        let (spec, status) = (self.spec.clone(), self.status.clone().unwrap_or_default());
         let pod = spec.template.spec.unwrap_or_default();
         let [names, images] = containers(&pod.containers);
         vec![

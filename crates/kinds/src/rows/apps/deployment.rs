@@ -1,6 +1,7 @@
 //! Deployment.
 
 use api::apps::v1::{Deployment, DeploymentSpec, RollingUpdateDeployment};
+use api::features::Features;
 use api::{FieldErrors, IntOrString, Path};
 use serde_json::{Value, json};
 
@@ -22,8 +23,8 @@ impl Kind for Deployment {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
-        let spec = self.spec.get_or_insert_default();
+    fn default_fields(&mut self, _: &Features) {
+        let spec = &mut self.spec;
         set(&mut spec.replicas, 1);
         set(&mut spec.revision_history_limit, 10);
         set(&mut spec.progress_deadline_seconds, 600);
@@ -38,15 +39,15 @@ impl Kind for Deployment {
         self.status.get_or_insert_default();
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(Default::default());
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.status = old.status.clone();
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
     }
 
@@ -55,17 +56,16 @@ impl Kind for Deployment {
         self.spec != old.spec || self.metadata.annotations != old.metadata.annotations
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        let none = DeploymentSpec::default();
-        spec_rules(errors, &Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        spec_rules(errors, &Path::new("spec"), &self.spec, features);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
+        let (new, old) = (&self.spec, &old.spec);
         immutable(errors, &Path::new("spec").child("selector"), &new.selector, &old.selector);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let (status, old) = (self.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
         workloads::observed_generation(errors, status.observed_generation);
         not_negative_opt(errors, &Path::new("status").child("unavailableReplicas"), status.unavailable_replicas);
@@ -98,7 +98,7 @@ impl Kind for Deployment {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let (spec, status) = (self.spec.clone().unwrap_or_default(), self.status.clone().unwrap_or_default());
+        let (spec, status) = (self.spec.clone(), self.status.clone().unwrap_or_default());
         let [names, images] = containers(&spec.template.spec.unwrap_or_default().containers);
         vec![
             name(&self.metadata),
@@ -113,12 +113,12 @@ impl Kind for Deployment {
     }
 }
 
-fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &DeploymentSpec) {
+fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &DeploymentSpec, features: &Features) {
     not_negative_opt(errors, &path.child("replicas"), spec.replicas);
-    workloads::selector(errors, &path.child("selector"), &spec.selector);
+
     let template_path = path.child("template");
-    pod_template::selected(errors, &template_path, &spec.template, &spec.selector);
-    pod_template::pod_template(errors, &template_path, &spec.template);
+    workloads::selector(errors, path, &spec.selector, &spec.template, "Deployment");
+    pod_template::pod_template(errors, &template_path, &spec.template, features);
     pod_template::always_restarting(errors, &template_path, &spec.template, "ReplicaSet");
     let strategy_path = path.child("strategy");
     let strategy = spec.strategy.clone().unwrap_or_default();

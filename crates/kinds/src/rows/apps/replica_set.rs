@@ -1,6 +1,7 @@
 //! ReplicaSet.
 
-use api::apps::v1::{ReplicaSet, ReplicaSetSpec};
+use api::apps::v1::ReplicaSet;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::Value;
 
@@ -24,8 +25,8 @@ impl Kind for ReplicaSet {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("status.replicas").or_else("0")];
 
-    fn default_fields(&mut self) {
-        let spec = self.spec.get_or_insert_default();
+    fn default_fields(&mut self, _: &Features) {
+        let spec = &mut self.spec;
         set(&mut spec.replicas, 1);
         defaults::pod_template(spec.template.get_or_insert_default());
         self.status.get_or_insert_default();
@@ -33,25 +34,24 @@ impl Kind for ReplicaSet {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        let none = ReplicaSetSpec::default();
-        let (path, spec) = (Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        let (path, spec) = (Path::new("spec"), &self.spec);
         not_negative_opt(errors, &path.child("replicas"), spec.replicas);
         not_negative_opt(errors, &path.child("minReadySeconds"), spec.min_ready_seconds);
-        workloads::selector(errors, &path.child("selector"), &spec.selector);
+
         let template = spec.template.clone().unwrap_or_default();
         let template_path = path.child("template");
-        pod_template::selected(errors, &template_path, &template, &spec.selector);
-        pod_template::pod_template(errors, &template_path, &template);
+        workloads::selector(errors, &path, &spec.selector, &template, "ReplicaSet");
+        pod_template::pod_template(errors, &template_path, &template, features);
         pod_template::always_restarting(errors, &template_path, &template, "ReplicaSet");
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
+        let (new, old) = (&self.spec, &old.spec);
         immutable(errors, &Path::new("spec").child("selector"), &new.selector, &old.selector);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         let status = self.status.clone().unwrap_or_default();
         workloads::observed_generation(errors, status.observed_generation);
         not_negative_opt(errors, &Path::new("status").child("terminatingReplicas"), status.terminating_replicas);
@@ -71,7 +71,7 @@ impl Kind for ReplicaSet {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let (spec, status) = (self.spec.clone().unwrap_or_default(), self.status.clone().unwrap_or_default());
+        let (spec, status) = (self.spec.clone(), self.status.clone().unwrap_or_default());
         let counts = [spec.replicas.unwrap_or(0), status.replicas, status.ready_replicas.unwrap_or(0)];
         replicas::cells(&self.metadata, counts, spec.template.as_ref(), selector(Some(&spec.selector)), now)
     }

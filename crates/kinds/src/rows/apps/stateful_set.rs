@@ -4,15 +4,18 @@ use std::collections::HashSet;
 
 use api::apps::v1::{StatefulSet, StatefulSetSpec};
 use api::core::v1::{PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
+use crate::changes;
 use crate::defaults::{self, set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, age, column, containers, name, wide};
 use crate::rows::hooks::spec_and_status;
 use crate::validation::{
-    at_most_hundred_percent, claims, each, int_or_percent, is_zero, not_negative_opt, one_of, optional_text, pod_template, shown, workloads,
+    at_most_hundred_percent, claims, immutable, int_or_percent, is_zero, not_negative_opt, one_of, optional_text, pod_template, shown,
+    workloads,
 };
 use crate::warnings::{labels, volumes};
 
@@ -27,8 +30,8 @@ impl Kind for StatefulSet {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
-        let spec = self.spec.get_or_insert_default();
+    fn default_fields(&mut self, features: &Features) {
+        let spec = &mut self.spec;
         set_text(&mut spec.pod_management_policy, "OrderedReady");
         let strategy = spec.update_strategy.get_or_insert_default();
         // Unlike a Deployment, a set that names its type gets no parameters.
@@ -38,8 +41,9 @@ impl Kind for StatefulSet {
         }
         if let (Some("RollingUpdate"), Some(rolling)) = (strategy.type_.as_deref(), &mut strategy.rolling_update) {
             set(&mut rolling.partition, 0);
-            // Upstream drops the field unless its feature is on, so manifests get by with a zero that they took from a Deployment.
-            rolling.max_unavailable.take_if(|unavailable| is_zero(unavailable));
+            if features.has(Gate::MaxUnavailableStatefulSet) {
+                set(&mut rolling.max_unavailable, api::IntOrString::Int(1));
+            }
         }
         let retention = spec.persistent_volume_claim_retention_policy.get_or_insert_default();
         set_text(&mut retention.when_deleted, "Retain");
@@ -48,20 +52,25 @@ impl Kind for StatefulSet {
         set(&mut spec.revision_history_limit, 10);
         defaults::pod_template(&mut spec.template);
         for claim in spec.volume_claim_templates.iter_mut().flatten() {
-            claim.default_fields();
+            claim.default_fields(features);
         }
         set(&mut self.status.get_or_insert_default().available_replicas, 0);
     }
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        let none = StatefulSetSpec::default();
-        spec_rules(errors, &Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        spec_rules(errors, &Path::new("spec"), &self.spec, features);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        let (new, old) = (&self.spec, &old.spec);
+        if features.includes(changes::STATEFUL_SET_IMMUTABLE_FIELDS) {
+            immutable(errors, &Path::new("spec.selector"), &new.selector, &old.selector);
+            immutable(errors, &Path::new("spec.volumeClaimTemplates"), &new.volume_claim_templates, &old.volume_claim_templates);
+            immutable(errors, &Path::new("spec.serviceName"), &new.service_name, &old.service_name);
+            return immutable(errors, &Path::new("spec.podManagementPolicy"), &new.pod_management_policy, &old.pod_management_policy);
+        }
         let mut kept = new.clone();
         kept.replicas = old.replicas;
         kept.template = old.template.clone();
@@ -80,14 +89,12 @@ impl Kind for StatefulSet {
     }
 
     /// Its pods are called after it, with a number.
-    fn validate_create(&self, errors: &mut FieldErrors) {
-        let name = self.metadata.name.as_deref().unwrap_or_default();
-        if names::dns_subdomain(name).is_empty() {
-            each(errors, &Path::new("metadata").child("name"), name, names::dns_label(name));
-        }
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
+        crate::validation::metadata::narrower_name(errors, &self.metadata, names::dns_label);
+        fixed_fields(errors, &Path::new("spec"), &self.spec);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let (status, old) = (self.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
         workloads::observed_generation(errors, status.observed_generation);
         let parts = [("currentReplicas", status.current_replicas), ("updatedReplicas", status.updated_replicas)];
@@ -102,9 +109,9 @@ impl Kind for StatefulSet {
         workloads::collision_count(errors, status.collision_count, old.collision_count);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         let (mut found, path) = (Vec::new(), Path::new("spec"));
-        let Some(spec) = &self.spec else { return found };
+        let spec = &self.spec;
         for (index, claim) in spec.volume_claim_templates.iter().flatten().enumerate() {
             let path = path.child("volumeClaimTemplates").index(index);
             labels::annotations(&path.child("metadata").child("annotations"), &claim.metadata, labels::CLAIM_CLASS, &mut found);
@@ -124,14 +131,14 @@ impl Kind for StatefulSet {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let (spec, status) = (self.spec.clone().unwrap_or_default(), self.status.clone().unwrap_or_default());
+        let (spec, status) = (self.spec.clone(), self.status.clone().unwrap_or_default());
         let [names, images] = containers(&spec.template.spec.unwrap_or_default().containers);
         let ready = format!("{}/{}", status.ready_replicas.unwrap_or(0), spec.replicas.unwrap_or(0));
         vec![name(&self.metadata), json!(ready), age(&self.metadata, now), names, images]
     }
 }
 
-fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec) {
+fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec, features: &Features) {
     match spec.pod_management_policy.as_deref().unwrap_or_default() {
         "OrderedReady" | "Parallel" => {}
         "" => errors.required(&path.child("podManagementPolicy"), ""),
@@ -142,15 +149,21 @@ fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec) {
     let rolling_path = strategy_path.child("rollingUpdate");
     match (strategy.type_.as_deref().unwrap_or_default(), &strategy.rolling_update) {
         ("", _) => errors.required(&strategy_path, ""),
-        ("OnDelete", Some(_)) => {
+        ("Recreate", _) if !features.has(Gate::StatefulSetRecreateStrategy) => {
+            errors.invalid(&strategy_path, &shown(&strategy), "must be 'RollingUpdate' or 'OnDelete'")
+        }
+        ("OnDelete" | "Recreate", Some(_)) => {
             errors.invalid(&rolling_path, &shown(&strategy.rolling_update), "only allowed for updateStrategy 'RollingUpdate'");
         }
-        ("OnDelete" | "RollingUpdate", None) => {}
+        ("OnDelete" | "Recreate" | "RollingUpdate", None) => {}
         ("RollingUpdate", Some(rolling)) => {
             not_negative_opt(errors, &rolling_path.child("partition"), rolling.partition);
             if let Some(unavailable) = &rolling.max_unavailable {
                 let path = rolling_path.child("maxUnavailable");
                 int_or_percent(errors, &path, unavailable);
+                if is_zero(unavailable) {
+                    errors.invalid(&path, &shown(unavailable), "cannot be 0");
+                }
                 at_most_hundred_percent(errors, &path, unavailable);
             }
         }
@@ -165,16 +178,10 @@ fn spec_rules(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec) {
     if let Some(ordinals) = &spec.ordinals {
         not_negative_opt(errors, &path.child("ordinals.start"), ordinals.start);
     }
-    for (index, claim) in spec.volume_claim_templates.iter().flatten().enumerate() {
-        if let Some(claim) = &claim.spec {
-            claims::claim_spec(errors, &path.child("volumeClaimTemplates").index(index).child("spec"), claim);
-        }
-    }
-    optional_text(errors, &path.child("serviceName"), spec.service_name.as_deref(), names::dns_label);
-    workloads::selector(errors, &path.child("selector"), &spec.selector);
+
     let template_path = path.child("template");
-    pod_template::selected(errors, &template_path, &spec.template, &spec.selector);
-    pod_template::pod_template(errors, &template_path, &completed(spec));
+    workloads::selector(errors, path, &spec.selector, &spec.template, "StatefulSet");
+    pod_template::pod_template(errors, &template_path, &completed(spec), features);
     pod_template::always_restarting(errors, &template_path, &spec.template, "StatefulSet");
 }
 
@@ -193,4 +200,14 @@ fn completed(spec: &StatefulSetSpec) -> PodTemplateSpec {
     volumes.extend(pod.volumes.take().into_iter().flatten().filter(|volume| !claimed.contains(volume.name.as_str())));
     pod.volumes = Some(volumes);
     template
+}
+
+/// These cannot change, so only a create checks them.
+fn fixed_fields(errors: &mut FieldErrors, path: &Path, spec: &StatefulSetSpec) {
+    for (index, claim) in spec.volume_claim_templates.iter().flatten().enumerate() {
+        if let Some(claim) = &claim.spec {
+            claims::claim_spec(errors, &path.child("volumeClaimTemplates").index(index).child("spec"), claim);
+        }
+    }
+    optional_text(errors, &path.child("serviceName"), spec.service_name.as_deref(), names::dns_label);
 }

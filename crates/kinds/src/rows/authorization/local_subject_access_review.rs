@@ -1,6 +1,7 @@
 //! LocalSubjectAccessReview: answered at once, never stored.
 
 use api::authorization::v1::LocalSubjectAccessReview;
+use api::features::Features;
 use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path};
 
@@ -16,7 +17,7 @@ impl Kind for LocalSubjectAccessReview {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         super::subject(errors, &self.spec);
         let meta = ObjectMeta { namespace: None, ..self.metadata.clone() };
         super::no_metadata(errors, &meta, "must be empty except for namespace");

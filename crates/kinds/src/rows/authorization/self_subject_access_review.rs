@@ -2,6 +2,7 @@
 
 use api::FieldErrors;
 use api::authorization::v1::SelfSubjectAccessReview;
+use api::features::Features;
 
 use crate::kind::{Kind, KindInfo, Scope};
 
@@ -15,7 +16,7 @@ impl Kind for SelfSubjectAccessReview {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         super::attributes(errors, self.spec.resource_attributes.as_ref(), self.spec.non_resource_attributes.as_ref());
         super::no_metadata(errors, &self.metadata, "must be empty");
     }

@@ -2,6 +2,7 @@
 
 use api::FieldErrors;
 use api::authorization::v1::SubjectAccessReview;
+use api::features::Features;
 
 use crate::kind::{Kind, KindInfo, Scope};
 
@@ -15,7 +16,7 @@ impl Kind for SubjectAccessReview {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         super::subject(errors, &self.spec);
         super::no_metadata(errors, &self.metadata, "must be empty");
     }

@@ -4,13 +4,13 @@ use api::autoscaling::v2::{
     HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSpec,
     MetricTarget, MetricValueStatus, ResourceMetricSource,
 };
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
-use crate::defaults::{set, set_text};
+use crate::defaults::{next_generation, set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, NONE, UNKNOWN, UNSET, age, column, name};
-use crate::rows::hooks::spec_and_status;
 use crate::validation::{autoscaling, not_negative, not_negative_opt};
 
 impl Kind for HorizontalPodAutoscaler {
@@ -23,18 +23,34 @@ impl Kind for HorizontalPodAutoscaler {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         default_spec(&mut self.spec);
         self.status.get_or_insert_default();
     }
 
-    spec_and_status!();
-
-    fn validate(&self, errors: &mut FieldErrors) {
-        autoscaling::spec(errors, &Path::new("spec"), &self.spec);
+    fn prepare_create(&mut self, features: &Features) {
+        self.status = Some(Default::default());
+        if features.has(Gate::HPAGeneration) {
+            self.metadata.generation = Some(1);
+        }
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn prepare_update(&mut self, old: &Self, features: &Features) {
+        self.status.clone_from(&old.status);
+        if features.has(Gate::HPAGeneration) && self.spec != old.spec {
+            next_generation(&mut self.metadata);
+        }
+    }
+
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
+        self.spec.clone_from(&old.spec);
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        autoscaling::spec(errors, &Path::new("spec"), &self.spec, features);
+    }
+
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         let (status, path) = (self.status.clone().unwrap_or_default(), Path::new("status"));
         not_negative_opt(errors, &path.child("currentReplicas"), status.current_replicas);
         not_negative(errors, &path.child("desiredReplicas"), status.desired_replicas);
@@ -70,7 +86,7 @@ impl Kind for HorizontalPodAutoscaler {
 }
 
 /// pkg/apis/autoscaling/v2/defaults.go.
-fn default_spec(spec: &mut HorizontalPodAutoscalerSpec) {
+pub(super) fn default_spec(spec: &mut HorizontalPodAutoscalerSpec) {
     set(&mut spec.min_replicas, 1);
     if spec.metrics.as_ref().is_none_or(Vec::is_empty) {
         let target = MetricTarget { type_: "Utilization".into(), average_utilization: Some(80), ..MetricTarget::default() };

@@ -3,13 +3,13 @@
 use api::FieldErrors;
 use api::autoscaling::v1::HorizontalPodAutoscaler;
 use api::autoscaling::v2;
+use api::features::{Features, Gate};
 use codec::Codec;
 use serde_json::Value;
 
 use super::conversion;
-use crate::defaults::set;
+use crate::defaults::{next_generation, set};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
-use crate::rows::hooks::spec_and_status;
 
 impl Kind for HorizontalPodAutoscaler {
     const INFO: KindInfo = KindInfo {
@@ -22,19 +22,35 @@ impl Kind for HorizontalPodAutoscaler {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         set(&mut self.spec.min_replicas, 1);
         self.status.get_or_insert_default();
     }
 
-    spec_and_status!();
-
-    fn validate(&self, errors: &mut FieldErrors) {
-        as_v2(self).validate(errors);
+    fn prepare_create(&mut self, features: &Features) {
+        self.status = Some(Default::default());
+        if features.has(Gate::HPAGeneration) {
+            self.metadata.generation = Some(1);
+        }
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
-        as_v2(self).validate_status_update(&as_v2(old), errors);
+    fn prepare_update(&mut self, old: &Self, features: &Features) {
+        self.status.clone_from(&old.status);
+        if features.has(Gate::HPAGeneration) && as_v2(self).spec != as_v2(old).spec {
+            next_generation(&mut self.metadata);
+        }
+    }
+
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
+        self.spec.clone_from(&old.spec);
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        as_v2(self).validate(errors, features);
+    }
+
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        as_v2(self).validate_status_update(&as_v2(old), errors, features);
     }
 
     fn from_stored(stored: Value) -> Value {
@@ -57,6 +73,6 @@ impl Kind for HorizontalPodAutoscaler {
 /// Rules and cells are those of what is stored, which has the metrics in annotations too.
 fn as_v2(own: &HorizontalPodAutoscaler) -> v2::HorizontalPodAutoscaler {
     let mut stored = v2::HorizontalPodAutoscaler::decode_value(&conversion::to_v2(own.encode_value())).unwrap_or_default();
-    stored.default_fields();
+    super::horizontal_pod_autoscaler::default_spec(&mut stored.spec);
     stored
 }

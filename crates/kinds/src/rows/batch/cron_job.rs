@@ -1,6 +1,7 @@
 //! CronJob.
 
 use api::batch::v1::CronJob;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -22,7 +23,7 @@ impl Kind for CronJob {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = &mut self.spec;
         set_text(&mut spec.concurrency_policy, "Allow");
         set(&mut spec.suspend, false);
@@ -35,7 +36,7 @@ impl Kind for CronJob {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let (path, spec) = (Path::new("spec"), &self.spec);
         if spec.schedule.is_empty() {
             errors.required(&path.child("schedule"), "");
@@ -49,20 +50,20 @@ impl Kind for CronJob {
         not_negative_opt(errors, &path.child("failedJobsHistoryLimit"), spec.failed_jobs_history_limit);
         let template_path = path.child("jobTemplate");
         if let Some(job) = &spec.job_template.spec {
-            job::validate::spec(errors, &template_path.child("spec"), job);
+            job::validate::spec(errors, &template_path.child("spec"), job, features);
             job::validate::no_selector(errors, &template_path.child("spec"), job);
         }
     }
 
     /// Jobs get an 11-character suffix and must fit into a label.
-    fn validate_create(&self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         if name.len() > 52 {
             errors.invalid(&Path::new("metadata").child("name"), name, "must be no more than 52 characters");
         }
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         let mut found = Vec::new();
         if self.spec.schedule.contains("TZ") {
             // Upstream names the field so.

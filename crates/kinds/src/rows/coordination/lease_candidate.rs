@@ -1,6 +1,7 @@
 //! LeaseCandidate.
 
 use api::coordination::v1beta1::LeaseCandidate;
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 
 use crate::kind::{Kind, KindInfo, NameRule};
@@ -16,7 +17,7 @@ impl Kind for LeaseCandidate {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let (path, spec) = (Path::new("spec"), &self.spec);
         required(errors, &path.child("leaseName"), &spec.lease_name, "");
         let emulated = spec.emulation_version.as_deref().unwrap_or_default();
@@ -39,7 +40,7 @@ impl Kind for LeaseCandidate {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("spec").child("leaseName"), &self.spec.lease_name, &old.spec.lease_name);
     }
 }

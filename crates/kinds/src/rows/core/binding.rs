@@ -1,6 +1,7 @@
 //! Binding: the answer of the scheduler; it is never stored.
 
 use api::core::v1::Binding;
+use api::features::Features;
 use api::{FieldErrors, Path};
 
 use crate::kind::{Kind, KindInfo};
@@ -14,7 +15,7 @@ impl Kind for Binding {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let path = Path::new("target");
         let kind = self.target.kind.as_deref().unwrap_or_default();
         if !matches!(kind, "" | "Node") {

@@ -1,6 +1,7 @@
 //! ConfigMap.
 
 use api::core::v1::ConfigMap;
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ impl Kind for ConfigMap {
     const INFO: KindInfo =
         KindInfo { singular: "configmap", short_names: &["cm"], schema: "io.k8s.api.core.v1.ConfigMap", ..KindInfo::of::<Self>() };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let mut size_bytes = 0;
         for (key, value) in self.data.iter().flatten() {
             let path = Path::new("data").key(key);
@@ -31,7 +32,7 @@ impl Kind for ConfigMap {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if old.immutable != Some(true) {
             return;
         }

@@ -1,6 +1,7 @@
 //! Endpoints.
 
 use api::core::v1::{EndpointAddress, EndpointPort, Endpoints};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -8,6 +9,7 @@ use crate::defaults::set_text;
 use crate::kind::{Column, Kind, KindInfo};
 use crate::printing::{AGE, NAME, age, column, first_few, host_port, name};
 use crate::validation::{each, each_int, one_of, optional_text};
+use crate::{validation, warnings};
 
 impl Kind for Endpoints {
     const INFO: KindInfo = KindInfo {
@@ -20,13 +22,13 @@ impl Kind for Endpoints {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         for port in self.subsets.iter_mut().flatten().flat_map(|subset| subset.ports.iter_mut().flatten()) {
             set_text(&mut port.protocol, "TCP");
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         for (index, subset) in self.subsets.iter().flatten().enumerate() {
             let path = Path::new("subsets").index(index);
             let ready = subset.addresses.as_deref().unwrap_or_default();
@@ -34,10 +36,26 @@ impl Kind for Endpoints {
             if ready.is_empty() && not_ready.is_empty() {
                 errors.required(&path, "must specify `addresses` or `notReadyAddresses`");
             }
-            addresses(errors, &path.child("addresses"), ready);
-            addresses(errors, &path.child("notReadyAddresses"), not_ready);
+            addresses(errors, &path.child("addresses"), ready, features);
+            addresses(errors, &path.child("notReadyAddresses"), not_ready, features);
             ports(errors, &path.child("ports"), subset.ports.as_deref().unwrap_or_default());
         }
+    }
+
+    fn warnings(&self, _old: Option<&Self>, features: &Features) -> Vec<String> {
+        let mut found = Vec::new();
+        let manager = self.metadata.labels.as_ref().and_then(|labels| labels.get("endpoints.kubernetes.io/managed-by"));
+        for (index, subset) in
+            self.subsets.iter().flatten().enumerate().filter(|_| manager.is_none_or(|name| name != "endpoint-controller"))
+        {
+            for (field, list) in [("addresses", &subset.addresses), ("notReadyAddresses", &subset.not_ready_addresses)] {
+                let path = Path::new("subsets").index(index).child(field);
+                for (index, address) in list.iter().flatten().enumerate() {
+                    warnings::addresses::ip(&path.index(index).child("ip"), &address.ip, &mut found, features);
+                }
+            }
+        }
+        found
     }
 
     fn columns() -> &'static [Column] {
@@ -64,21 +82,21 @@ impl Kind for Endpoints {
     }
 }
 
-fn addresses(errors: &mut FieldErrors, path: &Path, addresses: &[EndpointAddress]) {
+fn addresses(errors: &mut FieldErrors, path: &Path, addresses: &[EndpointAddress], features: &Features) {
     for (index, address) in addresses.iter().enumerate() {
         let path = path.index(index);
-        endpoint_ip(errors, &path.child("ip"), &address.ip);
+        endpoint_ip(errors, &path.child("ip"), &address.ip, features);
         optional_text(errors, &path.child("hostname"), address.hostname.as_deref(), names::dns_label);
-        optional_text(errors, &path.child("nodeName"), address.node_name.as_deref(), names::dns_subdomain);
+        if let Some(name) = &address.node_name {
+            each(errors, &path.child("nodeName"), name, names::dns_subdomain(name));
+        }
     }
 }
 
 /// An address that traffic may be sent to (pkg/apis/core/validation: ValidateEndpointIP).
-pub fn endpoint_ip(errors: &mut FieldErrors, path: &Path, text: &str) {
-    let Ok(ip) = text.parse::<std::net::IpAddr>() else {
-        each(errors, path, text, names::ip(text));
-        return;
-    };
+pub fn endpoint_ip(errors: &mut FieldErrors, path: &Path, text: &str, features: &Features) {
+    each(errors, path, text, validation::addresses::ip(text, features));
+    let Some(ip) = validation::addresses::parse(text) else { return };
     let link_local = match ip {
         std::net::IpAddr::V4(ip) => ip.is_link_local(),
         std::net::IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -110,6 +128,8 @@ fn ports(errors: &mut FieldErrors, path: &Path, ports: &[EndpointPort]) {
         }
         each_int(errors, &path.child("port"), i64::from(port.port), names::port_number(port.port));
         one_of(errors, &path.child("protocol"), port.protocol.as_deref(), &["SCTP", "TCP", "UDP"]);
-        optional_text(errors, &path.child("appProtocol"), port.app_protocol.as_deref(), names::qualified_name);
+        if let Some(name) = &port.app_protocol {
+            each(errors, &path.child("appProtocol"), name, names::qualified_name(name));
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Event of the core group: it owns the bytes that events.k8s.io shows too.
 
 use api::core::v1::Event;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -33,7 +34,7 @@ impl Kind for Event {
         Selectable::text("type"),
     ];
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         namespaces(self, errors);
         if self.event_time.is_some() {
             new_style(self, errors);

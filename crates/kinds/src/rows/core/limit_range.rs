@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::core::v1::LimitRange;
+use api::features::Features;
 use api::{FieldErrors, Quantity};
 
 use crate::defaults::resource_list;
@@ -19,7 +20,7 @@ impl Kind for LimitRange {
     };
 
     /// What has a limit has it as default too (pkg/apis/core/v1/defaults.go: SetDefaults_LimitRangeItem).
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         for item in &mut self.spec.get_or_insert_default().limits {
             for list in [&mut item.max, &mut item.min, &mut item.default, &mut item.default_request, &mut item.max_limit_request_ratio] {
                 resource_list(list);
@@ -38,7 +39,7 @@ impl Kind for LimitRange {
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         limit_ranges::limit_range(errors, self);
     }
 }

@@ -1,6 +1,7 @@
 //! Namespace. The finalizer in its spec keeps it until its content is gone.
 
 use api::core::v1::{Namespace, NamespaceStatus};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -24,7 +25,7 @@ impl Kind for Namespace {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("status.phase")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.spec.get_or_insert_default();
         set_text(&mut self.status.get_or_insert_default().phase, "Active");
         // Selectors find a namespace by name through this label.
@@ -33,7 +34,7 @@ impl Kind for Namespace {
         }
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(NamespaceStatus { phase: Some("Active".into()), ..NamespaceStatus::default() });
         let finalizers = self.spec.get_or_insert_default().finalizers.get_or_insert_default();
         if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
@@ -41,22 +42,22 @@ impl Kind for Namespace {
         }
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
         self.status = old.status.clone();
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
     }
 
-    fn prepare_part(&mut self, part: &str, old: &Self) {
+    fn prepare_part(&mut self, part: &str, old: &Self, _: &Features) {
         if part == "finalize" {
             self.status.clone_from(&old.status);
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let finalizers = self.spec.as_ref().and_then(|spec| spec.finalizers.as_ref());
         for (index, finalizer) in finalizers.into_iter().flatten().enumerate() {
             let path = Path::new("spec").child("finalizers");
@@ -65,7 +66,7 @@ impl Kind for Namespace {
         }
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         let phase = self.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
         let path = Path::new("status").child("Phase");
         match (self.metadata.deletion_timestamp.is_some(), phase) {

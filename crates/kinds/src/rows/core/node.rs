@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use api::core::v1::{Node, NodeStatus};
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
 use crate::defaults::resource_list;
 use crate::kind::{Column, Kind, KindInfo, Scope, Subresource};
 use crate::printing::{AGE, NAME, UNKNOWN, age, column, name, or_none, wide};
-use crate::rows::hooks::spec_and_status;
+
 use crate::selecting::Selectable;
 use crate::validation::nodes;
 use crate::warnings;
@@ -34,7 +35,7 @@ impl Kind for Node {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("spec.unschedulable").or_else("false")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         // Where the range and the list differ the range wins: its writer may not know the list.
         let first = spec.pod_cidrs.iter().flatten().next();
@@ -55,22 +56,34 @@ impl Kind for Node {
 
     // A kubelet sends its status with the creation: it stays.
 
-    spec_and_status!(updates);
-
-    fn validate(&self, errors: &mut FieldErrors) {
-        nodes::node(errors, self);
+    fn prepare_create(&mut self, _: &Features) {
+        drop_dynamic_config(self, &Self::default());
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
+        self.status.clone_from(&old.status);
+        drop_dynamic_config(self, old);
+    }
+
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
+        self.spec.clone_from(&old.spec);
+        drop_dynamic_config(self, old);
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        nodes::node(errors, self, features);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         nodes::update(errors, self, old);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
-        nodes::node(errors, self);
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        nodes::node(errors, self, features);
         nodes::update(errors, self, old);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         let spec = self.spec.as_ref();
         let mut found = Vec::new();
         if spec.is_some_and(|spec| spec.config_source.is_some()) {
@@ -149,4 +162,14 @@ fn roles(node: &Node) -> String {
 
 fn address<'a>(status: &'a NodeStatus, type_: &str) -> Option<&'a str> {
     status.addresses.iter().flatten().find(|address| address.type_ == type_).map(|address| address.address.as_str())
+}
+
+/// Dynamic kubelet configuration was removed; only nodes that have its fields keep them.
+fn drop_dynamic_config(node: &mut Node, old: &Node) {
+    if let Some(spec) = node.spec.as_mut().filter(|_| old.spec.as_ref().is_none_or(|old| old.config_source.is_none())) {
+        spec.config_source = None;
+    }
+    if let Some(status) = node.status.as_mut().filter(|_| old.status.as_ref().is_none_or(|old| old.config.is_none())) {
+        status.config = None;
+    }
 }

@@ -2,6 +2,7 @@
 
 use api::FieldErrors;
 use api::core::v1::{PersistentVolume, PersistentVolumeStatus};
+use api::features::Features;
 use serde_json::{Value, json};
 
 use super::persistent_volume_claim::{access_modes, class_cell};
@@ -22,7 +23,7 @@ impl Kind for PersistentVolume {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         set_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
         set_text(&mut spec.volume_mode, "Filesystem");
@@ -30,7 +31,7 @@ impl Kind for PersistentVolume {
         set_text(&mut self.status.get_or_insert_default().phase, "Pending");
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(PersistentVolumeStatus {
             phase: Some("Pending".into()),
             last_phase_transition_time: self.metadata.creation_timestamp.clone(),
@@ -40,15 +41,15 @@ impl Kind for PersistentVolume {
 
     spec_and_status!(updates);
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         persistent_volumes::volume(errors, self);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        persistent_volumes::update(errors, self, old);
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        persistent_volumes::update(errors, self, old, features);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         warnings::storage::volume(self)
     }
 

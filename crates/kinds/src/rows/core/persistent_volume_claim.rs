@@ -3,6 +3,7 @@
 use api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus, TypedLocalObjectReference, TypedObjectReference,
 };
+use api::features::Features;
 use api::meta::v1::ObjectMeta;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -22,20 +23,21 @@ impl Kind for PersistentVolumeClaim {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         default_spec(self.spec.get_or_insert_default());
         let status = self.status.get_or_insert_default();
         set_text(&mut status.phase, "Pending");
         resource_list(&mut status.capacity);
+        resource_list(&mut status.allocated_resources);
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(PersistentVolumeClaimStatus { phase: Some("Pending".into()), ..Default::default() });
         drop_unknown_source(self);
         fill_sources(self);
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.status = old.status.clone();
         if old.spec.as_ref().is_none_or(|old| old.data_source.is_none() && old.data_source_ref.is_none()) {
             drop_unknown_source(self);
@@ -43,7 +45,7 @@ impl Kind for PersistentVolumeClaim {
         fill_sources(self);
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
     }
 
@@ -51,22 +53,22 @@ impl Kind for PersistentVolumeClaim {
         self.spec != old.spec
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         claims::claim_spec(errors, &Path::new("spec"), self.spec.as_ref().unwrap_or(&PersistentVolumeClaimSpec::default()));
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
         // Earlier releases stored only the source that was sent.
         let mut old = old.clone();
         fill_sources(&mut old);
-        claims::claim_update(errors, self, &old);
+        claims::claim_update(errors, self, &old, features);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         self.status.iter().for_each(|status| claims::claim_status(errors, status));
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         warnings::storage::claim(self)
     }
 
@@ -163,8 +165,8 @@ mod tests {
             let mut spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
             spec[field] = source.clone();
             let mut claim: PersistentVolumeClaim = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
-            claim.default_fields();
-            claim.prepare_create();
+            claim.default_fields(&Features::default());
+            claim.prepare_create(&Features::default());
             assert_eq!(&json!(claim.spec)[other], expected, "{field}: {source}");
         };
         let mut source = json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "a"});

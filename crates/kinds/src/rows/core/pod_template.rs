@@ -1,6 +1,7 @@
 //! PodTemplate.
 
 use api::core::v1::PodTemplate;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
@@ -12,13 +13,13 @@ impl Kind for PodTemplate {
     const INFO: KindInfo =
         KindInfo { singular: "podtemplate", schema: "io.k8s.api.core.v1.PodTemplate", has_generation: true, ..KindInfo::of::<Self>() };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         defaults::pod_template(self.template.get_or_insert_default());
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         if let Some(template) = &self.template {
-            validation::pod_template::pod_template(errors, &Path::new("template"), template);
+            validation::pod_template::pod_template(errors, &Path::new("template"), template, features);
         }
     }
 

@@ -1,6 +1,7 @@
 //! ReplicationController.
 
 use api::core::v1::{ReplicationController, ReplicationControllerSpec};
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::Value;
 
@@ -25,12 +26,12 @@ impl Kind for ReplicationController {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("status.replicas").or_else("0")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         set(&mut spec.replicas, 1);
-        let template = spec.template.get_or_insert_default();
-        defaults::pod_template(template);
-        let labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone()).filter(|labels| !labels.is_empty());
+        spec.template.iter_mut().for_each(defaults::pod_template);
+        let labels =
+            spec.template.as_ref().and_then(|template| template.metadata.as_ref()?.labels.clone()).filter(|labels| !labels.is_empty());
         if let Some(labels) = labels {
             if spec.selector.as_ref().is_none_or(|selector| selector.is_empty()) {
                 spec.selector = Some(labels.clone());
@@ -44,7 +45,7 @@ impl Kind for ReplicationController {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let none = ReplicationControllerSpec::default();
         let (path, spec) = (Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
         not_negative_opt(errors, &path.child("minReadySeconds"), spec.min_ready_seconds);
@@ -63,11 +64,11 @@ impl Kind for ReplicationController {
             let detail = "`selector` does not match template `labels`";
             errors.invalid(&template_path.child("metadata").child("labels"), &validation::shown(&labels), detail);
         }
-        pod_template::pod_template(errors, &template_path, template);
+        pod_template::pod_template(errors, &template_path, template, features);
         pod_template::always_restarting(errors, &template_path, template, "ReplicationController");
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         let status = self.status.clone().unwrap_or_default();
         workloads::observed_generation(errors, status.observed_generation);
         let parts = [("fullyLabeledReplicas", status.fully_labeled_replicas)];

@@ -1,9 +1,11 @@
 //! ResourceQuota.
 
 use api::core::v1::ResourceQuota;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
+use crate::changes;
 use crate::defaults::resource_list;
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, age, column, name};
@@ -19,7 +21,7 @@ impl Kind for ResourceQuota {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         resource_list(&mut self.spec.get_or_insert_default().hard);
         let status = self.status.get_or_insert_default();
         resource_list(&mut status.hard);
@@ -28,17 +30,33 @@ impl Kind for ResourceQuota {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         self.spec.iter().for_each(|spec| quota::spec(errors, &Path::new("spec"), spec));
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let scopes = |quota: &Self| quota.spec.as_ref().and_then(|spec| spec.scopes.clone()).unwrap_or_default();
         validation::immutable(errors, &Path::new("spec").child("scopes"), &scopes(self), &scopes(old));
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         self.status.iter().for_each(|status| quota::status(errors, status));
+    }
+
+    fn warnings(&self, old: Option<&Self>, features: &Features) -> Vec<String> {
+        let hard = self
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.hard.as_ref())
+            .filter(|_| old.is_none() && features.includes(changes::QUOTA_LIMIT_WARNING));
+        let entry = |name: String| Some((api::quantity::parse(&hard?.get(&name)?.0).ok()?, name));
+        let warning = |resource: &str| {
+            let bare = || entry(resource.to_owned()).filter(|_| matches!(resource, "cpu" | "memory"));
+            let (request, request_name) = entry(format!("requests.{resource}")).or_else(bare)?;
+            let (limit, limit_name) = entry(format!("limits.{resource}"))?;
+            (request > limit).then(|| format!("ResourceQuota {request_name} ({request}) should be less than {limit_name} ({limit})"))
+        };
+        ["cpu", "memory", "storage", "ephemeral-storage"].into_iter().filter_map(warning).collect()
     }
 
     fn columns() -> &'static [Column] {

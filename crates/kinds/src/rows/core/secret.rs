@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::core::v1::Secret;
+use api::features::Features;
 use api::{ByteString, FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -17,7 +18,7 @@ impl Kind for Secret {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("type")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         set_text(&mut self.type_, "Opaque");
         if let Some(texts) = self.string_data.take() {
             let data = self.data.get_or_insert_default();
@@ -25,7 +26,7 @@ impl Kind for Secret {
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let mut size_bytes = 0;
         for (key, value) in self.data.iter().flatten() {
             each(errors, &Path::new("data").key(key), key, names::config_map_key(key));
@@ -37,7 +38,7 @@ impl Kind for Secret {
         by_type(self, errors);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if self.type_ != old.type_ {
             errors.invalid(&Path::new("type"), self.type_.as_deref().unwrap_or_default(), IMMUTABLE);
         }

@@ -1,6 +1,7 @@
 //! ServiceAccount.
 
 use api::core::v1::{ObjectReference, ServiceAccount};
+use api::features::Features;
 use serde_json::Value;
 
 use crate::kind::{Column, Kind, KindInfo, Subresource};
@@ -18,17 +19,17 @@ impl Kind for ServiceAccount {
     };
 
     /// Its secrets are in its own namespace: only their names count.
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         for secret in self.secrets.iter_mut().flatten() {
             *secret = ObjectReference { name: secret.name.take(), ..ObjectReference::default() };
         }
     }
 
-    fn prepare_update(&mut self, _old: &Self) {
-        self.prepare_create();
+    fn prepare_update(&mut self, _old: &Self, features: &Features) {
+        self.prepare_create(features);
     }
 
-    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, old: Option<&Self>, _: &Features) -> Vec<String> {
         let is_there = |account: &Self| account.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(ENFORCE));
         if !is_there(self) || old.is_some_and(is_there) {
             return Vec::new();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
+use api::features::Features;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::defaults::{set, set_text};
 use crate::kind::{Column, Kind, KindInfo};
 use crate::printing::{AGE, NAME, UNSET, age, column, first_few, name};
 use crate::rows::core::endpoints::endpoint_ip;
-use crate::validation::{IMMUTABLE, each, metadata, one_of, one_of_present, optional_text};
+use crate::validation::{self, IMMUTABLE, each, metadata, one_of, one_of_present, optional_text};
 use crate::warnings::addresses;
 
 impl Kind for EndpointSlice {
@@ -21,7 +22,7 @@ impl Kind for EndpointSlice {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         for port in self.ports.iter_mut().flatten() {
             set(&mut port.name, String::new());
             set_text(&mut port.protocol, "TCP");
@@ -29,46 +30,47 @@ impl Kind for EndpointSlice {
     }
 
     /// Topology is for reading alone in v1.
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         for endpoint in self.endpoints.iter_mut().flatten() {
             endpoint.deprecated_topology = None;
         }
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, features: &Features) {
         if self.endpoints != old.endpoints {
-            self.prepare_create();
+            self.prepare_create(features);
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         one_of(errors, &Path::new("addressType"), Some(&self.address_type), &["FQDN", "IPv4", "IPv6"]);
         let endpoints = self.endpoints.as_deref().unwrap_or_default();
         if endpoints.len() > MAX_ENDPOINTS {
             errors.too_many(&Path::new("endpoints"), endpoints.len(), MAX_ENDPOINTS);
         } else {
             for (index, endpoint) in endpoints.iter().enumerate() {
-                endpoint_rules(errors, &Path::new("endpoints").index(index), endpoint, &self.address_type);
+                endpoint_rules(errors, &Path::new("endpoints").index(index), endpoint, &self.address_type, features);
             }
         }
         ports(errors, &Path::new("ports"), self.ports.as_deref().unwrap_or_default());
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if self.address_type != old.address_type {
             errors.invalid(&Path::new("addressType"), &self.address_type, IMMUTABLE);
         }
     }
 
-    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, old: Option<&Self>, features: &Features) -> Vec<String> {
         let mut found = Vec::new();
         if self.address_type == "FQDN" {
             found.extend(old.is_none().then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()));
-        } else if old.is_none_or(|old| old.endpoints != self.endpoints) {
+        }
+        if old.is_none_or(|old| old.endpoints != self.endpoints) {
             for (index, endpoint) in self.endpoints.iter().flatten().enumerate() {
                 let path = Path::new("endpoints").index(index).child("addresses");
                 let all = endpoint.addresses.iter().enumerate();
-                all.for_each(|(index, address)| addresses::ip(&path.index(index), address, &mut found));
+                all.for_each(|(index, address)| addresses::ip(&path.index(index), address, &mut found, features));
             }
         }
         found
@@ -119,7 +121,7 @@ fn ports(errors: &mut FieldErrors, path: &Path, ports: &[EndpointPort]) {
     }
 }
 
-fn endpoint_rules(errors: &mut FieldErrors, path: &Path, endpoint: &Endpoint, address_type: &str) {
+fn endpoint_rules(errors: &mut FieldErrors, path: &Path, endpoint: &Endpoint, address_type: &str, features: &Features) {
     let addresses = path.child("addresses");
     match endpoint.addresses.len() {
         0 => errors.required(&addresses, "must contain at least 1 address"),
@@ -128,7 +130,7 @@ fn endpoint_rules(errors: &mut FieldErrors, path: &Path, endpoint: &Endpoint, ad
     }
     for (index, address) in endpoint.addresses.iter().enumerate() {
         match address_type {
-            "IPv4" | "IPv6" => ip_address(errors, &addresses, index, address, address_type),
+            "IPv4" | "IPv6" => ip_address(errors, &addresses, index, address, address_type, features),
             "FQDN" => domain(errors, &addresses.index(index), address),
             _ => {}
         }
@@ -154,15 +156,19 @@ fn endpoint_rules(errors: &mut FieldErrors, path: &Path, endpoint: &Endpoint, ad
     }
 }
 
-fn ip_address(errors: &mut FieldErrors, path: &Path, index: usize, address: &str, family: &str) {
-    let problems = names::ip(address);
+fn ip_address(errors: &mut FieldErrors, path: &Path, index: usize, address: &str, family: &str, features: &Features) {
+    let problems = if family == "IPv6" {
+        validation::addresses::canonical(address, names::ip(address))
+    } else {
+        validation::addresses::ip(address, features)
+    };
     if !problems.is_empty() {
         return each(errors, &path.index(index), address, problems);
     }
-    if address.contains(':') != (family == "IPv6") {
+    if validation::addresses::parse(address).is_some_and(|ip| ip.is_ipv6()) != (family == "IPv6") {
         errors.invalid(path, address, &format!("must be an {family} address"));
     }
-    endpoint_ip(errors, &path.index(index), address);
+    endpoint_ip(errors, &path.index(index), address, features);
 }
 
 /// A domain name of more than one part.

@@ -1,6 +1,7 @@
 //! Event of events.k8s.io: stored as an Event of the core group, under other names of fields.
 
 use api::events::v1::Event;
+use api::features::Features;
 use api::{FieldErrors, Path};
 use codec::Codec;
 use serde_json::Value;
@@ -18,15 +19,20 @@ impl Kind for Event {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         match as_core(self) {
-            Some(core) => core.validate(errors),
+            Some(core) => {
+                core.validate(errors, features);
+                for error in errors.0.iter_mut().filter(|error| error.path.as_str() == "reportingComponent") {
+                    error.path = Path::new("reportingController");
+                }
+            }
             None => errors.internal(&Path::default(), "the event has no form in the core group"),
         }
     }
 
     /// The fields have their names in the core group here, as upstream's.
-    fn validate_create(&self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
         series(errors, self);
         if self.event_time.is_none() {
             errors.required(&Path::new("eventTime"), "");
@@ -48,7 +54,7 @@ impl Kind for Event {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         if self.series != old.series {
             series(errors, self);
         }

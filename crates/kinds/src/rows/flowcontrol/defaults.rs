@@ -68,20 +68,6 @@ const FLOWS: &[Flow] = &[
         &[LEASES],
     ),
     only(
-        flow(
-            "endpoint-controller",
-            "workload-high",
-            150,
-            "ByUser",
-            "user:system:kube-controller-manager account:endpoint-controller account:endpointslicemirroring-controller",
-        ),
-        &[("get create update", "", "endpoints", false)],
-    ),
-    only(
-        flow("workload-leader-election", "leader-election", 200, "ByUser", "account:*"),
-        &[("get create update", "", "endpoints configmaps", false), LEASES],
-    ),
-    only(
         flow("system-node-high", "node-high", 400, "ByUser", "group:system:nodes"),
         &[("*", "", "nodes nodes/status", true), ("*", "coordination.k8s.io", "leases", false)],
     ),
@@ -108,7 +94,7 @@ pub fn priority_levels() -> Vec<PriorityLevelConfiguration> {
         limited: Some(LimitedPriorityLevelConfiguration {
             nominal_concurrency_shares: Some(shares),
             lendable_percent: Some(lendable),
-            limit_response: Some(LimitResponse { type_: type_.into(), queuing }),
+            limit_response: LimitResponse { type_: type_.into(), queuing },
             borrowing_limit_percent: None,
         }),
     };
@@ -117,19 +103,19 @@ pub fn priority_levels() -> Vec<PriorityLevelConfiguration> {
         let queuing = QueuingConfiguration { queues: Some(*queues), hand_size: Some(*hand), queue_length_limit: Some(QUEUE_LENGTH) };
         (*name, limited(*shares, *lendable, "Queue", Some(queuing)))
     }));
-    let level = |(name, spec)| PriorityLevelConfiguration { metadata: named(name), spec: Some(spec), status: None };
+    let level = |(name, spec)| PriorityLevelConfiguration { metadata: named(name), spec, status: None };
     all.into_iter().map(level).collect()
 }
 
 pub fn flow_schemas() -> Vec<FlowSchema> {
-    FLOWS.iter().map(|flow| FlowSchema { metadata: named(flow.name), spec: Some(flow.spec()), status: None }).collect()
+    FLOWS.iter().map(|flow| FlowSchema { metadata: named(flow.name), spec: flow.spec(), status: None }).collect()
 }
 
 /// The spec that the level of this name must have.
 pub(super) fn fixed_level(name: &str) -> Option<PriorityLevelConfigurationSpec> {
     let is_fixed = [EXEMPT, CATCH_ALL].contains(&name);
     let found = is_fixed.then(priority_levels)?.into_iter().find(|level| level.metadata.name.as_deref() == Some(name));
-    found?.spec
+    Some(found?.spec)
 }
 
 pub(super) fn fixed_flow(name: &str) -> Option<FlowSchemaSpec> {
@@ -181,17 +167,18 @@ fn subject((kind, name): (&str, &str)) -> Subject {
 mod tests {
     use super::*;
     use crate::{Kind, Object};
+    use api::features::Features;
 
     #[test]
     fn defaults_keep_the_rules_and_need_no_defaults() {
         fn check<K: Kind + Object + Clone + PartialEq + std::fmt::Debug>(all: Vec<K>, spec: impl Fn(&K) -> String) {
             for object in all {
                 let mut errors = api::FieldErrors::default();
-                object.validate(&mut errors);
+                object.validate(&mut errors, &Features::default());
                 let name = object.metadata().name.clone();
                 assert!(errors.is_empty(), "{name:?}: {errors:?}");
                 let mut again = object.clone();
-                again.default_fields();
+                again.default_fields(&Features::default());
                 assert_eq!(spec(&again), spec(&object), "{name:?}");
             }
         }

@@ -1,5 +1,6 @@
 //! FlowSchema.
 
+use api::features::Features;
 use api::flowcontrol::v1::FlowSchema;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -21,26 +22,25 @@ impl Kind for FlowSchema {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
-        set_number(&mut self.spec.get_or_insert_default().matching_precedence, 1000);
+    fn default_fields(&mut self, _: &Features) {
+        set_number(&mut self.spec.matching_precedence, 1000);
         self.status.get_or_insert_default();
     }
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        if let Some(spec) = &self.spec {
-            let is_exempt = self.metadata.name.as_deref() == Some("exempt");
-            flow_rules::spec(errors, &Path::new("spec"), spec, is_exempt);
-            let name = self.metadata.name.as_deref().unwrap_or_default();
-            if super::defaults::fixed_flow(name).is_some_and(|fixed| fixed != *spec) {
-                errors.invalid(&Path::new("spec"), &shown(spec), &format!("spec of '{name}' must equal the fixed value"));
-            }
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
+        let spec = &self.spec;
+        let is_exempt = self.metadata.name.as_deref() == Some("exempt");
+        flow_rules::spec(errors, &Path::new("spec"), spec, is_exempt);
+        let name = self.metadata.name.as_deref().unwrap_or_default();
+        if super::defaults::fixed_flow(name).is_some_and(|fixed| fixed != *spec) {
+            errors.invalid(&Path::new("spec"), &shown(spec), &format!("spec of '{name}' must equal the fixed value"));
         }
         conditions(errors, self);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         conditions(errors, self);
     }
 
@@ -58,9 +58,9 @@ impl Kind for FlowSchema {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let spec = self.spec.clone().unwrap_or_default();
+        let spec = self.spec.clone();
         let conditions = self.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-        let dangling = conditions.iter().find(|condition| condition.type_.as_deref() == Some("Dangling"));
+        let dangling = conditions.iter().find(|condition| condition.type_ == "Dangling");
         let missing = dangling.and_then(|condition| condition.status.as_deref()).unwrap_or("?");
         let method = spec.distinguisher_method.map_or_else(|| crate::printing::NONE.to_owned(), |method| method.type_);
         vec![
@@ -76,5 +76,5 @@ impl Kind for FlowSchema {
 
 fn conditions(errors: &mut FieldErrors, schema: &FlowSchema) {
     let conditions = schema.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    super::condition_types(errors, conditions.map(|condition| condition.type_.as_deref()));
+    super::condition_types(errors, conditions.map(|condition| condition.type_.as_str()));
 }

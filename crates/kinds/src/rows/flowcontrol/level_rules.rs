@@ -36,8 +36,8 @@ pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &PriorityLevelConfigura
 
 fn limited(errors: &mut FieldErrors, path: &Path, level: &LimitedPriorityLevelConfiguration) {
     shares(errors, path, level.nominal_concurrency_shares);
-    let none = LimitResponse::default();
-    response(errors, &path.child("limitResponse"), level.limit_response.as_ref().unwrap_or(&none));
+
+    response(errors, &path.child("limitResponse"), &level.limit_response);
     lendable(errors, path, level.lendable_percent);
     if let Some(percent) = level.borrowing_limit_percent.filter(|percent| *percent < 0) {
         errors.invalid(&path.child("borrowingLimitPercent"), percent, "if specified, must be a non-negative integer");

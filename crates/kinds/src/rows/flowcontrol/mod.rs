@@ -16,10 +16,10 @@ pub(super) static ROWS: &[&dyn Row] =
     &[&TypedRow::<api::flowcontrol::v1::FlowSchema>::new(), &TypedRow::<api::flowcontrol::v1::PriorityLevelConfiguration>::new()];
 
 /// Conditions have a type, each its own.
-fn condition_types<'a>(errors: &mut FieldErrors, types: impl Iterator<Item = Option<&'a str>>) {
+fn condition_types<'a>(errors: &mut FieldErrors, types: impl Iterator<Item = &'a str>) {
     let mut seen = HashSet::new();
     for (index, type_) in types.enumerate() {
-        let (path, type_) = (Path::new("status").child("conditions").index(index).child("type"), type_.unwrap_or_default());
+        let path = Path::new("status").child("conditions").index(index).child("type");
         if !seen.insert(type_) {
             errors.duplicate(&path, type_);
         }

@@ -1,5 +1,6 @@
 //! PriorityLevelConfiguration.
 
+use api::features::Features;
 use api::flowcontrol::v1::{PriorityLevelConfiguration, PriorityLevelConfigurationSpec};
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -21,8 +22,8 @@ impl Kind for PriorityLevelConfiguration {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
-        let spec = self.spec.get_or_insert_default();
+    fn default_fields(&mut self, _: &Features) {
+        let spec = &mut self.spec;
         if let Some(exempt) = &mut spec.exempt {
             set(&mut exempt.nominal_concurrency_shares, 0);
             set(&mut exempt.lendable_percent, 0);
@@ -34,7 +35,7 @@ impl Kind for PriorityLevelConfiguration {
         if let Some(limited) = &mut spec.limited {
             set(&mut limited.nominal_concurrency_shares, 30);
             set(&mut limited.lendable_percent, 0);
-            if let Some(queuing) = limited.limit_response.as_mut().and_then(|response| response.queuing.as_mut()) {
+            if let Some(queuing) = &mut limited.limit_response.queuing {
                 set_number(&mut queuing.hand_size, 8);
                 set_number(&mut queuing.queues, 64);
                 set_number(&mut queuing.queue_length_limit, 50);
@@ -45,16 +46,15 @@ impl Kind for PriorityLevelConfiguration {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        if let Some(spec) = &self.spec {
-            let is_exempt = self.metadata.name.as_deref() == Some("exempt");
-            level_rules::spec(errors, &Path::new("spec"), spec, is_exempt);
-            fixed(errors, self.metadata.name.as_deref().unwrap_or_default(), spec);
-        }
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
+        let spec = &self.spec;
+        let is_exempt = self.metadata.name.as_deref() == Some("exempt");
+        level_rules::spec(errors, &Path::new("spec"), spec, is_exempt);
+        fixed(errors, self.metadata.name.as_deref().unwrap_or_default(), spec);
         conditions(errors, self);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         conditions(errors, self);
     }
 
@@ -73,11 +73,11 @@ impl Kind for PriorityLevelConfiguration {
     }
 
     fn cells(&self, now: jiff::Timestamp) -> Vec<Value> {
-        let spec = self.spec.clone().unwrap_or_default();
+        let spec = self.spec.clone();
         let number = |value: Option<i32>| value.map_or_else(|| json!(crate::printing::NONE), Value::from);
         let limited = spec.limited.unwrap_or_default();
         let shares = number(limited.nominal_concurrency_shares);
-        let queuing = limited.limit_response.and_then(|response| response.queuing).unwrap_or_default();
+        let queuing = limited.limit_response.queuing.unwrap_or_default();
         vec![
             name(&self.metadata),
             json!(spec.type_),
@@ -105,5 +105,5 @@ fn fixed(errors: &mut FieldErrors, name: &str, spec: &PriorityLevelConfiguration
 
 fn conditions(errors: &mut FieldErrors, level: &PriorityLevelConfiguration) {
     let conditions = level.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    super::condition_types(errors, conditions.map(|condition| condition.type_.as_deref()));
+    super::condition_types(errors, conditions.map(|condition| condition.type_.as_str()));
 }

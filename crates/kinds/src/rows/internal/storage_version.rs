@@ -1,6 +1,7 @@
 //! StorageVersion.
 
 use api::apiserverinternal::v1alpha1::StorageVersion;
+use api::features::Features;
 use api::{FieldErrors, Path};
 
 use crate::kind::{Kind, KindInfo, Scope, Subresource};
@@ -16,14 +17,14 @@ impl Kind for StorageVersion {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.spec.get_or_insert_default();
         self.status.get_or_insert_default();
     }
 
     spec_and_status!();
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         let versions = self.status.iter().flat_map(|status| status.storage_versions.iter().flatten());
         for (index, server) in versions.enumerate() {
             let path = Path::new("status").child("storageVersions").index(index);

@@ -1,5 +1,6 @@
 //! Ingress.
 
+use api::features::Features;
 use api::networking::v1::{Ingress, IngressSpec};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
@@ -23,23 +24,23 @@ impl Kind for Ingress {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.spec.get_or_insert_default();
         self.status.get_or_insert_default().load_balancer.get_or_insert_default();
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(api::networking::v1::IngressStatus { load_balancer: Some(Default::default()) });
     }
 
     spec_and_status!(updates);
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let none = IngressSpec::default();
-        super::ingress_spec::check(errors, &Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
+        super::ingress_spec::check(errors, &Path::new("spec"), self.spec.as_ref().unwrap_or(&none), features);
     }
 
-    fn validate_create(&self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
         let by_annotation = self.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
         let by_field = self.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_ref());
         if let (Some(old), Some(new)) = (by_annotation, by_field)
@@ -50,12 +51,12 @@ impl Kind for Ingress {
         }
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, features: &Features) {
         let path = Path::new("status").child("loadBalancer").child("ingress");
         let status = self.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         for (index, point) in status.iter().flat_map(|status| status.ingress.iter().flatten()).enumerate() {
             let path = path.index(index);
-            optional_text(errors, &path.child("ip"), point.ip.as_deref(), names::ip);
+            optional_text(errors, &path.child("ip"), point.ip.as_deref(), |ip| crate::validation::addresses::ip(ip, features));
             let name = point.hostname.as_deref().unwrap_or_default();
             optional_text(errors, &path.child("hostname"), Some(name), names::dns_subdomain);
             if name.parse::<std::net::IpAddr>().is_ok() {
@@ -64,7 +65,7 @@ impl Kind for Ingress {
         }
     }
 
-    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, old: Option<&Self>, _: &Features) -> Vec<String> {
         let annotated = self.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CLASS_ANNOTATION));
         let text = "annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead";
         if annotated && old.is_none() { vec![text.to_owned()] } else { Vec::new() }

@@ -1,6 +1,7 @@
 //! IngressClass.
 
 use api::core::v1::TypedLocalObjectReference;
+use api::features::Features;
 use api::networking::v1::{IngressClass, IngressClassParametersReference};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
@@ -22,13 +23,13 @@ impl Kind for IngressClass {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         if let Some(parameters) = &mut self.spec.get_or_insert_default().parameters {
             set_text(&mut parameters.scope, "Cluster");
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let controller = self.spec.as_ref().and_then(|spec| spec.controller.as_deref()).unwrap_or_default();
         let path = Path::new("spec");
         if controller.is_empty() {
@@ -44,7 +45,7 @@ impl Kind for IngressClass {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let controller = |class: &Self| class.spec.as_ref().and_then(|spec| spec.controller.clone()).unwrap_or_default();
         crate::validation::immutable(errors, &Path::new("spec").child("controller"), &controller(self), &controller(old));
     }

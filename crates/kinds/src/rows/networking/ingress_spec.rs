@@ -1,14 +1,15 @@
 //! Rules on the spec of an Ingress (pkg/apis/networking/validation).
 
+use api::features::Features;
 use api::networking::v1::{HTTPIngressPath, IngressBackend, IngressServiceBackend, IngressSpec};
 use api::{FieldErrors, Path, names};
 
 use crate::validation::{each, each_int, optional_text, required_text, shown};
 
-pub fn check(errors: &mut FieldErrors, path: &Path, spec: &IngressSpec) {
+pub fn check(errors: &mut FieldErrors, path: &Path, spec: &IngressSpec, features: &Features) {
     let rules = spec.rules.as_deref().unwrap_or_default();
     match &spec.default_backend {
-        Some(backend) => backend_rules(errors, &path.child("defaultBackend"), backend),
+        Some(backend) => backend_rules(errors, &path.child("defaultBackend"), backend, features),
         None if rules.is_empty() => {
             errors.invalid(path, &shown(&rules), "either `defaultBackend` or `rules` must be specified");
         }
@@ -27,7 +28,7 @@ pub fn check(errors: &mut FieldErrors, path: &Path, spec: &IngressSpec) {
             errors.required(&paths_path, "");
         }
         for (index, rule) in http.paths.iter().enumerate() {
-            path_rules(errors, &paths_path.index(index), rule);
+            path_rules(errors, &paths_path.index(index), rule, features);
         }
     }
     for (index, tls) in spec.tls.iter().flatten().enumerate() {
@@ -46,7 +47,7 @@ fn host_problems(host: &str) -> Vec<String> {
     if host.contains('*') { names::wildcard_dns_subdomain(host) } else { names::dns_subdomain(host) }
 }
 
-fn path_rules(errors: &mut FieldErrors, path: &Path, rule: &HTTPIngressPath) {
+fn path_rules(errors: &mut FieldErrors, path: &Path, rule: &HTTPIngressPath, features: &Features) {
     let (text, at) = (rule.path.as_deref().unwrap_or_default(), path.child("path"));
     match rule.path_type.as_str() {
         "" => return errors.required(&path.child("pathType"), "pathType must be specified"),
@@ -68,21 +69,21 @@ fn path_rules(errors: &mut FieldErrors, path: &Path, rule: &HTTPIngressPath) {
         }
         other => errors.not_supported(&path.child("pathType"), other, &["Exact", "ImplementationSpecific", "Prefix"]),
     }
-    backend_rules(errors, &path.child("backend"), &rule.backend);
+    backend_rules(errors, &path.child("backend"), &rule.backend, features);
 }
 
-fn backend_rules(errors: &mut FieldErrors, path: &Path, backend: &IngressBackend) {
+fn backend_rules(errors: &mut FieldErrors, path: &Path, backend: &IngressBackend, features: &Features) {
     match (&backend.service, &backend.resource) {
         (Some(_), Some(_)) => errors.invalid(path, "", "cannot set both resource and service backends"),
         (None, None) => errors.invalid(path, "", "resource or service backend is required"),
         (None, Some(resource)) => super::reference(errors, &path.child("resource"), resource),
-        (Some(service), None) => service_rules(errors, path, service),
+        (Some(service), None) => service_rules(errors, path, service, features),
     }
 }
 
-fn service_rules(errors: &mut FieldErrors, path: &Path, service: &IngressServiceBackend) {
+fn service_rules(errors: &mut FieldErrors, path: &Path, service: &IngressServiceBackend, features: &Features) {
     let at = path.child("service");
-    required_text(errors, &at.child("name"), &service.name, names::dns_label);
+    required_text(errors, &at.child("name"), &service.name, crate::validation::service_name(features));
     let port = service.port.clone().unwrap_or_default();
     let (name, number) = (port.name.unwrap_or_default(), port.number.unwrap_or(0));
     match (name.is_empty(), number) {

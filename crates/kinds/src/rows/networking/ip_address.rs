@@ -1,11 +1,13 @@
 //! IPAddress.
 
+use api::features::Features;
 use api::networking::v1::IPAddress;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo, NameRule, Scope};
 use crate::printing::{NAME, column, name};
+use crate::validation::addresses;
 use crate::validation::{optional_text, required_text};
 
 impl Kind for IPAddress {
@@ -18,9 +20,9 @@ impl Kind for IPAddress {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let name = self.metadata.name.as_deref().unwrap_or_default();
-        crate::validation::each(errors, &Path::new("metadata").child("name"), name, names::ip(name));
+        crate::validation::each(errors, &Path::new("metadata").child("name"), name, addresses::canonical(name, names::ip(name)));
         let path = Path::new("spec").child("parentRef");
         let parent = &self.spec.parent_ref;
         optional_text(errors, &path.child("group"), parent.group.as_deref(), names::dns_subdomain);
@@ -29,7 +31,7 @@ impl Kind for IPAddress {
         optional_text(errors, &path.child("namespace"), parent.namespace.as_deref(), names::path_segment);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         crate::validation::immutable(errors, &Path::new("spec").child("parentRef"), &self.spec.parent_ref, &old.spec.parent_ref);
     }
 

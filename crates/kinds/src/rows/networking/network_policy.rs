@@ -1,5 +1,6 @@
 //! NetworkPolicy.
 
+use api::features::Features;
 use api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use api::{FieldErrors, Path, names};
 use ipnet::IpNet;
@@ -21,7 +22,7 @@ impl Kind for NetworkPolicy {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         spec.pod_selector.get_or_insert_default();
         let ingress = spec.ingress.iter_mut().flatten().flat_map(|rule| rule.ports.iter_mut().flatten());
@@ -36,19 +37,19 @@ impl Kind for NetworkPolicy {
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let none = NetworkPolicySpec::default();
         let (path, spec) = (Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
         selectors::label_selector(errors, &path.child("podSelector"), spec.pod_selector.as_ref());
         for (index, rule) in spec.ingress.iter().flatten().enumerate() {
             let path = path.child("ingress").index(index);
             ports(errors, &path.child("ports"), rule.ports.as_deref().unwrap_or_default());
-            peers(errors, &path.child("from"), rule.from.as_deref().unwrap_or_default());
+            peers(errors, &path.child("from"), rule.from.as_deref().unwrap_or_default(), features);
         }
         for (index, rule) in spec.egress.iter().flatten().enumerate() {
             let path = path.child("egress").index(index);
             ports(errors, &path.child("ports"), rule.ports.as_deref().unwrap_or_default());
-            peers(errors, &path.child("to"), rule.to.as_deref().unwrap_or_default());
+            peers(errors, &path.child("to"), rule.to.as_deref().unwrap_or_default(), features);
         }
         let types = spec.policy_types.as_deref().unwrap_or_default();
         if types.len() > 2 {
@@ -60,7 +61,7 @@ impl Kind for NetworkPolicy {
         }
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         let (path, mut found) = (Path::new("spec"), Vec::new());
         let spec = self.spec.iter();
         let from = spec.clone().flat_map(|spec| spec.ingress.iter().flatten()).enumerate();
@@ -114,13 +115,13 @@ fn ports(errors: &mut FieldErrors, path: &Path, ports: &[NetworkPolicyPort]) {
     }
 }
 
-fn peers(errors: &mut FieldErrors, path: &Path, peers: &[NetworkPolicyPeer]) {
+fn peers(errors: &mut FieldErrors, path: &Path, peers: &[NetworkPolicyPeer], features: &Features) {
     for (index, peer) in peers.iter().enumerate() {
         let path = path.index(index);
         selectors::label_selector(errors, &path.child("podSelector"), peer.pod_selector.as_ref());
         selectors::label_selector(errors, &path.child("namespaceSelector"), peer.namespace_selector.as_ref());
         if let Some(block) = &peer.ip_block {
-            ip_block(errors, &path.child("ipBlock"), block);
+            ip_block(errors, &path.child("ipBlock"), block, features);
         }
         let selects = peer.pod_selector.is_some() || peer.namespace_selector.is_some();
         match &peer.ip_block {
@@ -131,15 +132,15 @@ fn peers(errors: &mut FieldErrors, path: &Path, peers: &[NetworkPolicyPeer]) {
     }
 }
 
-fn ip_block(errors: &mut FieldErrors, path: &Path, block: &IPBlock) {
+fn ip_block(errors: &mut FieldErrors, path: &Path, block: &IPBlock, features: &Features) {
     if block.cidr.is_empty() {
         return errors.required(&path.child("cidr"), "");
     }
-    each(errors, &path.child("cidr"), &block.cidr, names::cidr(&block.cidr));
+    each(errors, &path.child("cidr"), &block.cidr, validation::addresses::cidr(&block.cidr, features));
     let Ok(cidr) = block.cidr.parse::<IpNet>() else { return };
     for (index, except) in block.except.iter().flatten().enumerate() {
         let path = path.child("except").index(index);
-        each(errors, &path, except, names::cidr(except));
+        each(errors, &path, except, validation::addresses::cidr(except, features));
         if except.parse::<IpNet>().is_ok_and(|inner| !cidr.contains(&inner) || cidr.prefix_len() == inner.prefix_len()) {
             errors.invalid(&path, except, "must be a strict subset of `cidr`");
         }

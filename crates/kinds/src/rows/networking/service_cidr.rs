@@ -1,12 +1,14 @@
 //! ServiceCIDR.
 
+use api::features::{Features, Gate};
 use api::networking::v1::ServiceCIDR;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
 use crate::kind::{Column, Kind, KindInfo, Scope, Subresource};
 use crate::printing::{AGE, NAME, age, column, name};
-use crate::rows::hooks::spec_and_status;
+use crate::validation::addresses;
+
 use crate::validation::{IMMUTABLE, each, immutable, shown};
 
 impl Kind for ServiceCIDR {
@@ -18,14 +20,28 @@ impl Kind for ServiceCIDR {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.spec.get_or_insert_default();
         self.status.get_or_insert_default();
     }
 
-    spec_and_status!();
+    fn prepare_create(&mut self, features: &Features) {
+        if features.has(Gate::ServiceCIDRStatusFieldWiping) {
+            self.status = Some(Default::default());
+        }
+    }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn prepare_update(&mut self, old: &Self, features: &Features) {
+        if features.has(Gate::ServiceCIDRStatusFieldWiping) {
+            self.status.clone_from(&old.status);
+        }
+    }
+
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
+        self.spec.clone_from(&old.spec);
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let path = Path::new("spec").child("cidrs");
         let cidrs = self.spec.as_ref().and_then(|spec| spec.cidrs.clone()).unwrap_or_default();
         if cidrs.is_empty() {
@@ -35,7 +51,7 @@ impl Kind for ServiceCIDR {
             return errors.invalid(&path, &shown(&self.spec), "may only hold up to 2 values");
         }
         for (index, cidr) in cidrs.iter().enumerate() {
-            each(errors, &path.index(index), cidr, names::cidr(cidr));
+            each(errors, &path.index(index), cidr, addresses::canonical(cidr, names::cidr(cidr)));
         }
         let is_v6 = |cidr: &String| cidr.contains(':');
         if cidrs.len() == 2 && is_v6(&cidrs[0]) == is_v6(&cidrs[1]) {
@@ -45,7 +61,7 @@ impl Kind for ServiceCIDR {
     }
 
     /// A second family may be added later.
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let cidrs = |object: &Self| object.spec.as_ref().and_then(|spec| spec.cidrs.clone()).unwrap_or_default();
         let (path, new, old) = (Path::new("spec").child("cidrs"), cidrs(self), cidrs(old));
         if new.len() != old.len() && (old.len(), new.len()) != (1, 2) {

@@ -1,10 +1,11 @@
 //! PodDisruptionBudget.
 
+use api::features::Features;
 use api::policy::v1::PodDisruptionBudget;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
-use crate::kind::{Column, Kind, KindInfo, Subresource};
+use crate::kind::{Column, Kind, KindInfo, NameRule, Subresource};
 use crate::printing::{AGE, NAME, age, column, int_or_string, name};
 use crate::rows::hooks::spec_and_status;
 use crate::validation::{at_most_hundred_percent, conditions, int_or_percent, not_negative_opt, one_of_present, selectors, shown};
@@ -15,19 +16,20 @@ impl Kind for PodDisruptionBudget {
         short_names: &["pdb"],
         subresources: &[Subresource::STATUS],
         schema: "io.k8s.api.policy.v1.PodDisruptionBudget",
+        name_rule: NameRule::PathSegment,
         has_generation: true,
         unconditional_update: false,
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.spec.get_or_insert_default();
         self.status.get_or_insert_default();
     }
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let (path, spec) = (Path::new("spec"), self.spec.clone().unwrap_or_default());
         if spec.min_available.is_some() && spec.max_unavailable.is_some() {
             errors.invalid(&path, &shown(&spec), "minAvailable and maxUnavailable cannot be both set");
@@ -43,7 +45,7 @@ impl Kind for PodDisruptionBudget {
         one_of_present(errors, &path.child("unhealthyPodEvictionPolicy"), policy, &["AlwaysAllow", "IfHealthyBudget"]);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let (status, path) = (self.status.clone().unwrap_or_default(), Path::new("status"));
         for (field, count) in [
             ("disruptionsAllowed", status.disruptions_allowed),

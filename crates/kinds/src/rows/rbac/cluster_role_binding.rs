@@ -1,6 +1,7 @@
 //! ClusterRoleBinding.
 
 use api::FieldErrors;
+use api::features::Features;
 use api::rbac::v1::ClusterRoleBinding;
 use serde_json::Value;
 
@@ -17,15 +18,15 @@ impl Kind for ClusterRoleBinding {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         rules::default_binding(&mut self.role_ref, self.subjects.as_deref_mut().unwrap_or_default());
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         rules::binding(errors, &self.role_ref, self.subjects.as_deref().unwrap_or_default(), false);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         rules::same_role(errors, &self.role_ref, &old.role_ref);
     }
 

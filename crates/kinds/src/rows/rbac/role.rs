@@ -1,5 +1,6 @@
 //! Role.
 
+use api::features::Features;
 use api::rbac::v1::Role;
 use api::{FieldErrors, Path};
 
@@ -15,7 +16,7 @@ impl Kind for Role {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         rules::rules(errors, &Path::new("rules"), self.rules.as_deref().unwrap_or_default(), false);
     }
 }

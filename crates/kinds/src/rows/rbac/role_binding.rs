@@ -1,6 +1,7 @@
 //! RoleBinding.
 
 use api::FieldErrors;
+use api::features::Features;
 use api::rbac::v1::RoleBinding;
 use serde_json::Value;
 
@@ -16,15 +17,15 @@ impl Kind for RoleBinding {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         rules::default_binding(&mut self.role_ref, self.subjects.as_deref_mut().unwrap_or_default());
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         rules::binding(errors, &self.role_ref, self.subjects.as_deref().unwrap_or_default(), true);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         rules::same_role(errors, &self.role_ref, &old.role_ref);
     }
 

@@ -2,11 +2,13 @@
 
 use std::collections::HashSet;
 
+use api::features::Features;
 use api::resource::v1::{AllocatedDeviceStatus, AllocationResult, DeviceRequest, ResourceClaim, ResourceClaimStatus};
 use api::{FieldErrors, Path};
 
 use super::{devices, parts};
 use crate::validation::conditions::conditions;
+use crate::validation::keyed;
 use crate::validation::volume_sources::driver_name;
 use crate::validation::{immutable, one_of, required};
 
@@ -21,16 +23,16 @@ const MAX_IPS: usize = 16;
 /// Driver, pool, device, and the share of it.
 type DeviceId<'a> = (&'a str, &'a str, &'a str, Option<&'a str>);
 
-pub fn changed(errors: &mut FieldErrors, claim: &ResourceClaim, old: &ResourceClaim) {
+pub fn changed(errors: &mut FieldErrors, claim: &ResourceClaim, old: &ResourceClaim, features: &Features) {
     let (path, none) = (Path::new("status"), ResourceClaimStatus::default());
     let (status, old_status) = (claim.status.as_ref().unwrap_or(&none), old.status.as_ref().unwrap_or(&none));
-    let requests = claim.spec.devices.as_ref().and_then(|devices| devices.requests.as_deref()).unwrap_or_default();
+    let requests = claim.spec.as_ref().and_then(|spec| spec.devices.as_ref()?.requests.as_deref()).unwrap_or_default();
     let users = status.reserved_for.as_deref().unwrap_or_default();
     let users_path = path.child("reservedFor");
-    parts::set(
+    keyed(
         errors,
         &users_path,
-        users,
+        Some(users),
         MAX_RESERVATIONS,
         |user| &user.uid,
         |errors, path, user| {
@@ -49,12 +51,12 @@ pub fn changed(errors: &mut FieldErrors, claim: &ResourceClaim, old: &ResourceCl
     }
     match (&status.allocation, &old_status.allocation) {
         (Some(_), Some(_)) => immutable(errors, &path.child("allocation"), &status.allocation, &old_status.allocation),
-        (Some(allocation), None) => allocated(errors, &path.child("allocation"), allocation, requests),
+        (Some(allocation), None) => allocated(errors, &path.child("allocation"), allocation, requests, features),
         (None, _) => {}
     }
 }
 
-fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResult, requests: &[DeviceRequest]) {
+fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResult, requests: &[DeviceRequest], features: &Features) {
     let devices = allocation.devices.clone().unwrap_or_default();
     let at = path.child("devices");
     let results = devices.results.as_deref().unwrap_or_default();
@@ -66,9 +68,10 @@ fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResul
         let (wanted, failures) = (result.binding_conditions.as_deref(), result.binding_failure_conditions.as_deref());
         parts::binding_conditions(errors, path, wanted, failures);
         for (index, toleration) in result.tolerations.iter().flatten().enumerate() {
-            parts::toleration(errors, &path.child("tolerations").index(index), toleration);
+            parts::toleration(errors, &path.child("tolerations").index(index), toleration, features);
         }
         share(errors, &path.child("shareID"), result.share_id.as_deref());
+        parts::skipped_operations(errors, path, result.skip_node_operations.as_deref());
     });
     let configurations = devices.config.as_deref().unwrap_or_default();
     // Those of the class and those of the claim.
@@ -83,9 +86,7 @@ fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResul
 }
 
 fn device_statuses(errors: &mut FieldErrors, path: &Path, status: &ResourceClaimStatus) {
-    let results = status.allocation.iter().filter_map(|allocation| allocation.devices.as_ref()?.results.as_ref()).flatten();
-    let allocated: HashSet<DeviceId<'_>> =
-        results.map(|result| (&*result.driver, &*result.pool, &*result.device, result.share_id.as_deref())).collect();
+    let allocated = allocated_ids(status.allocation.as_ref());
     let mut seen = HashSet::new();
     for (index, device) in status.devices.iter().flatten().enumerate() {
         let path = path.index(index);
@@ -125,16 +126,18 @@ fn device_status(errors: &mut FieldErrors, path: &Path, device: &AllocatedDevice
         }
     }
     let ips = network.ips.as_deref().unwrap_or_default();
-    parts::set(
+    keyed(
         errors,
         &path.child("ips"),
-        ips,
+        Some(ips),
         MAX_IPS,
         |ip| ip,
         |errors, path, ip| {
             if ip.parse::<ipnet::IpNet>().is_err() {
                 let detail = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)";
                 errors.invalid(path, ip, detail);
+            } else {
+                crate::validation::each(errors, path, ip, crate::validation::addresses::canonical(ip, Vec::new()));
             }
         },
     );
@@ -152,5 +155,18 @@ fn share(errors: &mut FieldErrors, path: &Path, id: Option<&str>) {
         let detail =
             "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase hexadecimal characters";
         errors.invalid(path, id, detail);
+    }
+}
+
+fn allocated_ids(allocation: Option<&AllocationResult>) -> HashSet<DeviceId<'_>> {
+    let results = allocation.and_then(|allocation| allocation.devices.as_ref()?.results.as_ref()).into_iter().flatten();
+    results.map(|result| (&*result.driver, &*result.pool, &*result.device, result.share_id.as_deref())).collect()
+}
+
+/// A device's status goes with its allocation, so that a driver's report cannot block deallocation.
+pub fn drop_deallocated(status: &mut ResourceClaimStatus, old: &ResourceClaimStatus) {
+    let gone = &allocated_ids(old.allocation.as_ref()) - &allocated_ids(status.allocation.as_ref());
+    if let Some(devices) = &mut status.devices {
+        devices.retain(|device| !gone.contains(&(&*device.driver, &*device.pool, &*device.device, device.share_id.as_deref())));
     }
 }

@@ -1,5 +1,6 @@
 //! DeviceClass.
 
+use api::features::Features;
 use api::resource::v1::DeviceClass;
 use api::{FieldErrors, Path};
 use serde_json::Value;
@@ -19,9 +20,13 @@ impl Kind for DeviceClass {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        let (path, spec) = (Path::new("spec"), &self.spec);
-        parts::selectors(errors, &path.child("selectors"), spec.selectors.as_deref());
+    fn default_fields(&mut self, _: &Features) {
+        self.spec.get_or_insert_default();
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        let (path, Some(spec)) = (Path::new("spec"), &self.spec) else { return };
+        parts::selectors(errors, &path.child("selectors"), spec.selectors.as_deref(), features);
         let configurations = spec.config.as_deref().unwrap_or_default();
         parts::list(errors, &path.child("config"), configurations, parts::MAX_CONFIGURATIONS, |errors, path, configuration| {
             parts::configuration(errors, path, configuration.opaque.as_ref());

@@ -1,11 +1,13 @@
 //! One device of a slice: what it is, how much it has, and who may use it.
 
+use api::features::{Features, Gate};
 use api::quantity::Amount;
 use api::resource::v1::{CapacityRequestPolicy, CapacityRequestPolicyRange, Device, DeviceAttribute, DeviceCapacity, DeviceTaint};
 use api::{FieldErrors, Path, Quantity, names};
 use serde_json::Value;
 
 use super::{parts, slice_rules};
+use crate::validation::keyed;
 use crate::validation::{each, required_text, resources, shown};
 
 const MAX_ATTRIBUTES: usize = 32;
@@ -14,7 +16,7 @@ const MAX_TAINTS: usize = 16;
 const MAX_CONSUMPTIONS: usize = 2;
 const MAX_VALID_VALUES: usize = 10;
 
-pub fn device(errors: &mut FieldErrors, path: &Path, device: &Device, per_device: bool) {
+pub fn device(errors: &mut FieldErrors, path: &Path, device: &Device, per_device: bool, features: &Features) {
     parts::device_name(errors, &path.child("name"), &device.name);
     let count = device.attributes.as_ref().map_or(0, |all| all.len()) + device.capacity.as_ref().map_or(0, |all| all.len());
     if count > MAX_ATTRIBUTES {
@@ -22,24 +24,28 @@ pub fn device(errors: &mut FieldErrors, path: &Path, device: &Device, per_device
         errors.invalid(path, count as i64, &detail);
     }
     for (name, value) in device.attributes.iter().flatten() {
-        parts::qualified_name(errors, &path.child("attributes"), name);
+        parts::qualified_name(errors, &parts::key_path(&path.child("attributes"), name, features), name);
         attribute(errors, &path.child("attributes").key(name), value);
     }
     for (name, value) in device.capacity.iter().flatten() {
-        parts::qualified_name(errors, &path.child("capacity"), name);
-        capacity(errors, &path.child("capacity").key(name), value, device.allow_multiple_allocations == Some(true));
+        parts::qualified_name(errors, &parts::key_path(&path.child("capacity"), name, features), name);
+        capacity(errors, &path.child("capacity").key(name), value, device.allow_multiple_allocations == Some(true), features);
     }
-    parts::list(errors, &path.child("taints"), device.taints.as_deref().unwrap_or_default(), MAX_TAINTS, taint);
+    parts::list(errors, &path.child("taints"), device.taints.as_deref().unwrap_or_default(), MAX_TAINTS, |errors, path, one| {
+        taint(errors, path, one, features)
+    });
     let consumed = device.consumes_counters.as_deref().unwrap_or_default();
-    parts::set(
+    keyed(
         errors,
         &path.child("consumesCounters"),
-        consumed,
+        Some(consumed),
         MAX_CONSUMPTIONS,
         |one| &one.counter_set,
         |errors, path, one| {
             required_text(errors, &path.child("counterSet"), &one.counter_set, names::dns_label);
-            slice_rules::counters(errors, &path.child("counters"), &one.counters);
+            slice_rules::counters(errors, &path.child("counters"), &one.counters, features);
+            let rule = |errors: &mut FieldErrors, path: &Path, name: &String| each(errors, path, name, names::dns_label(name));
+            keyed(errors, &path.child("compatibilityGroups"), one.compatibility_groups.as_deref(), 2, |name| name, rule);
         },
     );
     nodes(errors, path, device, per_device);
@@ -83,11 +89,11 @@ fn nodes(errors: &mut FieldErrors, path: &Path, device: &Device, per_device: boo
     }
 }
 
-fn taint(errors: &mut FieldErrors, path: &Path, taint: &DeviceTaint) {
+fn taint(errors: &mut FieldErrors, path: &Path, taint: &DeviceTaint, features: &Features) {
     each(errors, &path.child("key"), &taint.key, names::qualified_name(&taint.key));
     let value = taint.value.as_deref().unwrap_or_default();
     each(errors, &path.child("value"), value, names::label_value(value));
-    parts::taint_effect(errors, &path.child("effect"), &taint.effect);
+    parts::taint_effect(errors, &path.child("effect"), &taint.effect, features);
 }
 
 /// An attribute has one value, or one list of them.
@@ -145,7 +151,7 @@ fn is_semantic_version(text: &str) -> bool {
         && build.is_none_or(|build| build.split('.').all(is_word))
 }
 
-fn capacity(errors: &mut FieldErrors, path: &Path, capacity: &DeviceCapacity, is_shared: bool) {
+fn capacity(errors: &mut FieldErrors, path: &Path, capacity: &DeviceCapacity, is_shared: bool, features: &Features) {
     let Some(value) = resources::amount(errors, &path.child("value"), "", &capacity.value) else { return };
     let Some(policy) = &capacity.request_policy else { return };
     let path = path.child("requestPolicy");
@@ -160,7 +166,7 @@ fn capacity(errors: &mut FieldErrors, path: &Path, capacity: &DeviceCapacity, is
         }
         (Some(range), true) => {
             if let Some(default) = default_of(errors, &path, policy, "validRange") {
-                valid_range(errors, &path.child("validRange"), range, &default, &value);
+                valid_range(errors, &path.child("validRange"), range, &default, &value, features);
             }
         }
         (None, false) => {
@@ -205,7 +211,14 @@ fn valid_values(errors: &mut FieldErrors, path: &Path, values: &[Quantity], defa
     }
 }
 
-fn valid_range(errors: &mut FieldErrors, path: &Path, range: &CapacityRequestPolicyRange, default: &Amount, capacity: &Amount) {
+fn valid_range(
+    errors: &mut FieldErrors,
+    path: &Path,
+    range: &CapacityRequestPolicyRange,
+    default: &Amount,
+    capacity: &Amount,
+    features: &Features,
+) {
     let Some(min) = resources::amount(errors, &path.child("min"), "", &range.min) else { return };
     if min > *capacity {
         errors.invalid(&path.child("min"), min.to_string(), &format!("min is larger than capacity value: {capacity}"));
@@ -236,7 +249,11 @@ fn valid_range(errors: &mut FieldErrors, path: &Path, range: &CapacityRequestPol
     }
     for value in [Some(default), max.as_ref()].into_iter().flatten() {
         // Whole numbers, as upstream counts here.
-        if step.value() > 0 && value.value().wrapping_sub(min.value()) % step.value() != 0 {
+        let is_fractional = [Some(&min), Some(&step), max.as_ref()].into_iter().flatten().any(|amount| !amount.is_integer());
+        let units = |amount: &Amount| {
+            if is_fractional && features.has(Gate::DRAFractionalCapacityRange) { amount.milli_value() } else { amount.value() }
+        };
+        if units(&step) > 0 && units(value).wrapping_sub(units(&min)) % units(&step) != 0 {
             errors.invalid(&path, value.to_string(), &format!("value is not a multiple of a given step ({step}) from ({min})"));
         }
     }

@@ -1,12 +1,13 @@
 //! DeviceTaintRule.
 
+use api::features::Features;
 use api::resource::v1beta2::DeviceTaintRule;
 use api::{FieldErrors, Path, names};
 
 use super::parts;
 use crate::kind::{Kind, KindInfo, Scope, Subresource};
 use crate::rows::hooks::spec_and_status;
-use crate::validation::{each, immutable, required_text};
+use crate::validation::{conditions, each, required_text};
 
 impl Kind for DeviceTaintRule {
     const INFO: KindInfo = KindInfo {
@@ -18,19 +19,19 @@ impl Kind for DeviceTaintRule {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         self.status.get_or_insert_default();
     }
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let (path, taint) = (Path::new("spec").child("taint"), &self.spec.taint);
         required_text(errors, &path.child("key"), &taint.key, names::qualified_name);
         if let Some(value) = &taint.value {
             each(errors, &path.child("value"), value, names::label_value(value));
         }
-        parts::taint_effect(errors, &path.child("effect"), &taint.effect);
+        parts::taint_effect(errors, &path.child("effect"), &taint.effect, features);
         let Some(selector) = &self.spec.device_selector else { return };
         let path = Path::new("spec").child("deviceSelector");
         if let Some(driver) = &selector.driver {
@@ -44,8 +45,12 @@ impl Kind for DeviceTaintRule {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        // The taint may change, what it is for may not.
-        immutable(errors, &Path::new("spec").child("deviceSelector"), &self.spec.device_selector, &old.spec.device_selector);
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
+        let (path, list) =
+            (Path::new("status.conditions"), self.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default());
+        conditions::conditions(errors, &path, list);
+        if list.len() > 8 {
+            errors.too_many(&path, list.len(), 8);
+        }
     }
 }

@@ -1,11 +1,14 @@
 //! What claims for devices and their templates share (pkg/apis/resource).
 
+use api::features::{Features, Gate};
 use api::resource::v1::{DeviceRequest, DeviceSubRequest, DeviceToleration, ResourceClaimSpec};
 use api::{FieldErrors, Path, names};
 use serde_json::Value;
 
 use super::parts;
+use crate::changes;
 use crate::defaults::set_text;
+use crate::validation::keyed;
 use crate::validation::{each, one_of_present};
 
 const MAX_REQUESTS: usize = 32;
@@ -39,17 +42,25 @@ fn default_tolerations(tolerations: &mut Option<Vec<DeviceToleration>>) {
     }
 }
 
-pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &ResourceClaimSpec) {
+pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &ResourceClaimSpec, features: &Features) {
     let Some(devices) = &spec.devices else { return };
     let path = path.child("devices");
     let requests = devices.requests.as_deref().unwrap_or_default();
-    parts::set(errors, &path.child("requests"), requests, MAX_REQUESTS, |request| &request.name, request);
+    keyed(
+        errors,
+        &path.child("requests"),
+        Some(requests),
+        MAX_REQUESTS,
+        |request| &request.name,
+        |errors, path, one| request(errors, path, one, features),
+    );
     let constraints = devices.constraints.as_deref().unwrap_or_default();
     parts::list(errors, &path.child("constraints"), constraints, MAX_CONSTRAINTS, |errors, path, constraint| {
         request_names(errors, &path.child("requests"), constraint.requests.as_deref(), requests);
         match (&constraint.match_attribute, &constraint.distinct_attribute) {
             (Some(name), _) => parts::fully_qualified_name(errors, &path.child("matchAttribute"), name),
             (None, Some(name)) => parts::fully_qualified_name(errors, &path.child("distinctAttribute"), name),
+            (None, None) if !features.has(Gate::DRAConsumableCapacity) => errors.required(&path.child("matchAttribute"), ""),
             (None, None) => {
                 let detail = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields are set";
                 errors.required(path, detail);
@@ -66,7 +77,7 @@ pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &ResourceClaimSpec) {
 /// Names of requests, or `REQUEST/ALTERNATIVE`.
 pub fn request_names(errors: &mut FieldErrors, path: &Path, names: Option<&[String]>, requests: &[DeviceRequest]) {
     let names = names.unwrap_or_default();
-    parts::set(errors, path, names, MAX_REQUESTS, |name| name, |errors, path, name| request_name(errors, path, name, requests));
+    keyed(errors, path, Some(names), MAX_REQUESTS, |name| name, |errors, path, name| request_name(errors, path, name, requests));
 }
 
 pub fn request_name(errors: &mut FieldErrors, path: &Path, name: &str, requests: &[DeviceRequest]) {
@@ -87,32 +98,35 @@ pub fn request_name(errors: &mut FieldErrors, path: &Path, name: &str, requests:
     }
 }
 
-fn request(errors: &mut FieldErrors, path: &Path, request: &DeviceRequest) {
+fn request(errors: &mut FieldErrors, path: &Path, request: &DeviceRequest, features: &Features) {
     each(errors, &path.child("name"), &request.name, names::dns_label(&request.name));
     let alternatives = request.first_available.as_deref().unwrap_or_default();
-    match &request.exactly {
-        None if alternatives.is_empty() => errors.required(path, "exactly one of `exactly` or `firstAvailable` is required"),
-        Some(_) if !alternatives.is_empty() => {
-            let detail = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
-            errors.invalid(path, &Value::Null, detail);
-        }
-        None => parts::set(errors, &path.child("firstAvailable"), alternatives, MAX_ALTERNATIVES, |one| &one.name, alternative),
-        Some(exact) => {
-            let path = path.child("exactly");
-            parts::class_name(errors, &path.child("deviceClassName"), &exact.device_class_name);
-            parts::selectors(errors, &path.child("selectors"), exact.selectors.as_deref());
-            count(errors, &path, exact.allocation_mode.as_deref(), exact.count);
-            tolerations(errors, &path, exact.tolerations.as_deref());
-        }
+    let is_both = request.exactly.is_some() && !alternatives.is_empty();
+    if is_both {
+        errors.invalid(path, &Value::Null, "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set");
+    } else if request.exactly.is_none() && alternatives.is_empty() {
+        errors.required(path, "exactly one of `exactly` or `firstAvailable` is required");
     }
+    if is_both && features.includes(changes::MESSAGES_1_35) {
+        return;
+    }
+    let rule = |errors: &mut FieldErrors, path: &Path, one: &DeviceSubRequest| alternative(errors, path, one, features);
+    keyed(errors, &path.child("firstAvailable"), Some(alternatives), MAX_ALTERNATIVES, |one| &one.name, rule);
+    let (path, Some(exact)) = (path.child("exactly"), &request.exactly) else { return };
+    parts::class_name(errors, &path.child("deviceClassName"), &exact.device_class_name);
+    parts::selectors(errors, &path.child("selectors"), exact.selectors.as_deref(), features);
+    count(errors, &path, exact.allocation_mode.as_deref(), exact.count);
+    tolerations(errors, &path, exact.tolerations.as_deref(), features);
+    parts::derived_attributes(errors, &path, exact.derived_attributes.as_deref(), features);
 }
 
-fn alternative(errors: &mut FieldErrors, path: &Path, alternative: &DeviceSubRequest) {
+fn alternative(errors: &mut FieldErrors, path: &Path, alternative: &DeviceSubRequest, features: &Features) {
     each(errors, &path.child("name"), &alternative.name, names::dns_label(&alternative.name));
     parts::class_name(errors, &path.child("deviceClassName"), &alternative.device_class_name);
-    parts::selectors(errors, &path.child("selectors"), alternative.selectors.as_deref());
+    parts::selectors(errors, &path.child("selectors"), alternative.selectors.as_deref(), features);
     count(errors, path, alternative.allocation_mode.as_deref(), alternative.count);
-    tolerations(errors, path, alternative.tolerations.as_deref());
+    tolerations(errors, path, alternative.tolerations.as_deref(), features);
+    parts::derived_attributes(errors, path, alternative.derived_attributes.as_deref(), features);
 }
 
 fn count(errors: &mut FieldErrors, path: &Path, mode: Option<&str>, count: Option<i64>) {
@@ -126,6 +140,8 @@ fn count(errors: &mut FieldErrors, path: &Path, mode: Option<&str>, count: Optio
     }
 }
 
-fn tolerations(errors: &mut FieldErrors, path: &Path, tolerations: Option<&[DeviceToleration]>) {
-    parts::list(errors, &path.child("tolerations"), tolerations.unwrap_or_default(), MAX_TOLERATIONS, parts::toleration);
+fn tolerations(errors: &mut FieldErrors, path: &Path, tolerations: Option<&[DeviceToleration]>, features: &Features) {
+    parts::list(errors, &path.child("tolerations"), tolerations.unwrap_or_default(), MAX_TOLERATIONS, |errors, path, one| {
+        parts::toleration(errors, path, one, features)
+    });
 }

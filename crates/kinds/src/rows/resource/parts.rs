@@ -1,15 +1,16 @@
 //! Rules that claims, classes and slices of devices share (pkg/apis/resource/validation).
 
-use std::sync::LazyLock;
-
 use api::core::v1::NodeSelector;
-use api::resource::v1::{DeviceSelector, DeviceToleration, OpaqueDeviceConfiguration};
+use api::features::{Features, Gate};
+use api::resource::v1::{DeviceDerivedAttribute, DeviceSelector, DeviceToleration, OpaqueDeviceConfiguration};
 use api::{FieldErrors, Path, names};
 use cel::{Env, Type};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use serde_json::Value;
 
+use crate::changes;
 use crate::expressions;
+use crate::validation::keyed;
 use crate::validation::volume_sources::driver_name;
 use crate::validation::{each, one_of, required_text, scheduling};
 
@@ -29,25 +30,6 @@ pub fn list<T>(errors: &mut FieldErrors, path: &Path, items: &[T], max: usize, r
     }
     for (index, item) in items.iter().enumerate() {
         rule(errors, &path.index(index), item);
-    }
-}
-
-/// As `list`, of which none has the key of another.
-pub fn set<T>(
-    errors: &mut FieldErrors,
-    path: &Path,
-    items: &[T],
-    max: usize,
-    key: impl Fn(&T) -> &str,
-    rule: impl Fn(&mut FieldErrors, &Path, &T),
-) {
-    list(errors, path, items, max, rule);
-    if items.len() <= max {
-        for (index, item) in items.iter().enumerate() {
-            if items[..index].iter().any(|other| key(other) == key(item)) {
-                errors.duplicate(&path.index(index), key(item));
-            }
-        }
     }
 }
 
@@ -100,27 +82,65 @@ fn identifier(errors: &mut FieldErrors, path: &Path, id: &str) {
     }
 }
 
-pub fn selectors(errors: &mut FieldErrors, path: &Path, selectors: Option<&[DeviceSelector]>) {
+pub fn selectors(errors: &mut FieldErrors, path: &Path, selectors: Option<&[DeviceSelector]>, features: &Features) {
     list(errors, path, selectors.unwrap_or_default(), MAX_SELECTORS, |errors, path, selector| match &selector.cel {
         None => errors.required(&path.child("cel"), ""),
         Some(cel) if cel.expression.len() > MAX_EXPRESSION => {
             errors.too_long(&path.child("cel").child("expression"), MAX_EXPRESSION);
         }
         Some(cel) => {
-            if let Err(detail) = selector_fault(&cel.expression) {
-                errors.invalid(&path.child("cel").child("expression"), &cel.expression, &detail);
-            }
+            self::selector(errors, &path.child("cel.expression"), &cel.expression, features);
         }
     });
 }
 
-/// What `device` has is for the scheduler to know: a field that it lacks shows when devices are looked at.
-fn selector_fault(expression: &str) -> Result<(), String> {
-    static ENV: LazyLock<Env> = LazyLock::new(|| Env::default().with("device", Type::Dyn));
-    match expressions::compile(&ENV, expression, &[])?.ty() {
-        Type::Bool | Type::Dyn => Ok(()),
-        other => Err(format!("must evaluate to bool or the unknown type, not {other}")),
+/// Cost is limited when the scheduler evaluates the expression.
+fn selector(errors: &mut FieldErrors, path: &Path, expression: &str, features: &Features) {
+    match expressions::compile(&device_env(features), expression, &[]) {
+        Ok(program) if matches!(program.ty(), Type::Bool | Type::Dyn) => {}
+        Ok(program) => errors.invalid(path, expression, &format!("must evaluate to bool or the unknown type, not {}", program.ty())),
+        Err(detail) => errors.invalid(path, expression, &detail),
     }
+}
+
+fn device_env(features: &Features) -> Env {
+    let by_domain = |value: Type| Type::map(Type::String, Type::map(Type::String, value));
+    let fields =
+        [("driver", Type::String), ("attributes", by_domain(Type::Dyn)), ("capacity", by_domain(Type::Opaque("kubernetes.Quantity")))];
+    let sharing = features.has(Gate::DRAConsumableCapacity).then_some(("allowMultipleAllocations", Type::Bool));
+    let device = Type::object("kubernetes.DRADevice", expressions::fields(fields.into_iter().chain(sharing)));
+    expressions::for_new_selector(Env::default().with("device", device), features)
+}
+
+pub fn derived_attributes(errors: &mut FieldErrors, path: &Path, attributes: Option<&[DeviceDerivedAttribute]>, features: &Features) {
+    keyed(
+        errors,
+        &path.child("derivedAttributes"),
+        attributes,
+        32,
+        |attribute| &attribute.name,
+        |errors, path, attribute| {
+            qualified_name(errors, &path.child("name"), &attribute.name);
+            let (path, source) = (path.child("expression"), attribute.expression.trim());
+            match source.len() {
+                0 => errors.required(&path, ""),
+                1..=MAX_EXPRESSION => expressions::check(errors, &path, &device_env(features), source, &[]),
+                _ => errors.too_long(&path, MAX_EXPRESSION),
+            }
+        },
+    );
+}
+
+pub fn skipped_operations(errors: &mut FieldErrors, path: &Path, operations: Option<&[String]>) {
+    let rule = |errors: &mut FieldErrors, path: &Path, name: &String| {
+        one_of(errors, path, Some(name), &["*", "NodePrepareResources", "NodeUnprepareResources"])
+    };
+    keyed(errors, &path.child("skipNodeOperations"), operations, usize::MAX, |name| name, rule);
+}
+
+/// Where an invalid key of a map is reported.
+pub fn key_path(map: &Path, key: &str, features: &Features) -> Path {
+    if features.includes(changes::MESSAGES_1_36) { map.clone() } else { map.key(key) }
 }
 
 /// The one form that configurations have: what only the driver knows.
@@ -140,7 +160,7 @@ pub fn raw_object(errors: &mut FieldErrors, path: &Path, raw: &RawExtension, max
     }
 }
 
-pub fn toleration(errors: &mut FieldErrors, path: &Path, toleration: &DeviceToleration) {
+pub fn toleration(errors: &mut FieldErrors, path: &Path, toleration: &DeviceToleration, features: &Features) {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let (key, value, effect) = (text(&toleration.key), text(&toleration.value), text(&toleration.effect));
     if !key.is_empty() {
@@ -154,12 +174,12 @@ pub fn toleration(errors: &mut FieldErrors, path: &Path, toleration: &DeviceTole
         operator => one_of(errors, &path.child("operator"), operator, &["Equal", "Exists"]),
     }
     if !effect.is_empty() {
-        one_of(errors, &path.child("effect"), Some(&effect), TAINT_EFFECTS);
+        taint_effect(errors, &path.child("effect"), &effect, features);
     }
 }
 
-pub fn taint_effect(errors: &mut FieldErrors, path: &Path, effect: &str) {
-    one_of(errors, path, Some(effect), TAINT_EFFECTS);
+pub fn taint_effect(errors: &mut FieldErrors, path: &Path, effect: &str, features: &Features) {
+    one_of(errors, path, Some(effect), if features.includes(changes::TAINT_EFFECT_NONE) { TAINT_EFFECTS } else { &TAINT_EFFECTS[..2] });
 }
 
 /// What must be true of a device before a pod is bound, and what says that it never will be.
@@ -167,8 +187,8 @@ pub fn binding_conditions(errors: &mut FieldErrors, path: &Path, wanted: Option<
     let (wanted, failures) = (wanted.unwrap_or_default(), failures.unwrap_or_default());
     let (wanted_path, failures_path) = (path.child("bindingConditions"), path.child("bindingFailureConditions"));
     let name = |errors: &mut FieldErrors, path: &Path, name: &String| each(errors, path, name, names::qualified_name(name));
-    set(errors, &wanted_path, wanted, MAX_BINDING_CONDITIONS, |name| name, name);
-    set(errors, &failures_path, failures, MAX_BINDING_CONDITIONS, |name| name, name);
+    keyed(errors, &wanted_path, Some(wanted), MAX_BINDING_CONDITIONS, |name| name, name);
+    keyed(errors, &failures_path, Some(failures), MAX_BINDING_CONDITIONS, |name| name, name);
     for (index, both) in failures.iter().enumerate().filter(|(_, failure)| wanted.contains(failure)) {
         errors.invalid(&failures_path.index(index), both, "bindingFailureConditions must not overlap with bindingConditions");
     }

@@ -1,5 +1,6 @@
 //! ResourceClaim.
 
+use api::features::Features;
 use api::resource::v1::ResourceClaim;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::{claim_status, devices};
 use crate::kind::{Column, Kind, KindInfo, Subresource};
 use crate::printing::{AGE, NAME, age, column, name};
-use crate::rows::hooks::spec_and_status;
+
 use crate::validation::immutable;
 
 impl Kind for ResourceClaim {
@@ -18,26 +19,41 @@ impl Kind for ResourceClaim {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
-        devices::default_spec(&mut self.spec);
+    fn default_fields(&mut self, _: &Features) {
+        devices::default_spec(self.spec.get_or_insert_default());
         self.status.get_or_insert_default();
     }
 
-    spec_and_status!();
-
-    fn validate(&self, errors: &mut FieldErrors) {
-        devices::spec(errors, &Path::new("spec"), &self.spec);
+    fn prepare_create(&mut self, _: &Features) {
+        self.status = Some(Default::default());
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
+        self.status.clone_from(&old.status);
+    }
+
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
+        self.spec.clone_from(&old.spec);
+        if let (Some(status), Some(old)) = (&mut self.status, &old.status) {
+            claim_status::drop_deallocated(status, old);
+        }
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        if let Some(spec) = &self.spec {
+            devices::spec(errors, &Path::new("spec"), spec, features);
+        }
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         // Earlier versions stored it with fewer defaults.
         let mut old = old.spec.clone();
-        devices::default_spec(&mut old);
+        devices::default_spec(old.get_or_insert_default());
         immutable(errors, &Path::new("spec"), &self.spec, &old);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
-        claim_status::changed(errors, self, old);
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        claim_status::changed(errors, self, old, features);
     }
 
     fn columns() -> &'static [Column] {
@@ -73,8 +89,8 @@ mod tests {
         let spec = serde_json::json!({"devices": {"requests": [{"name": "a", "exactly": exactly}]}});
         let old = ResourceClaim { spec: serde_json::from_value(spec).unwrap(), ..ResourceClaim::default() };
         let (mut new, mut errors) = (old.clone(), FieldErrors::default());
-        new.default_fields();
-        new.validate_update(&old, &mut errors);
+        new.default_fields(&Features::default());
+        new.validate_update(&old, &mut errors, &Features::default());
         assert!(new.spec != old.spec && errors.is_empty(), "{errors:?}");
     }
 }

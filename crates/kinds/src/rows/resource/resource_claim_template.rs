@@ -1,5 +1,6 @@
 //! ResourceClaimTemplate.
 
+use api::features::Features;
 use api::resource::v1::ResourceClaimTemplate;
 use api::{FieldErrors, Path};
 use serde_json::Value;
@@ -13,19 +14,22 @@ impl Kind for ResourceClaimTemplate {
     const INFO: KindInfo =
         KindInfo { singular: "resourceclaimtemplate", schema: "io.k8s.api.resource.v1.ResourceClaimTemplate", ..KindInfo::of::<Self>() };
 
-    fn default_fields(&mut self) {
-        devices::default_spec(&mut self.spec.spec);
+    fn default_fields(&mut self, _: &Features) {
+        devices::default_spec(self.spec.get_or_insert_default().spec.get_or_insert_default());
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        metadata::of_claim_template(errors, &Path::new("spec").child("metadata"), self.spec.metadata.as_ref());
-        devices::spec(errors, &Path::new("spec").child("spec"), &self.spec.spec);
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        let (path, Some(template)) = (Path::new("spec"), &self.spec) else { return };
+        metadata::of_claim_template(errors, &path.child("metadata"), template.metadata.as_ref());
+        if let Some(spec) = &template.spec {
+            devices::spec(errors, &path.child("spec"), spec, features);
+        }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         // Earlier versions stored it with fewer defaults.
         let mut old = old.spec.clone();
-        devices::default_spec(&mut old.spec);
+        devices::default_spec(old.get_or_insert_default().spec.get_or_insert_default());
         immutable(errors, &Path::new("spec"), &self.spec, &old);
     }
 

@@ -1,5 +1,6 @@
 //! ResourcePoolStatusRequest.
 
+use api::features::Features;
 use api::resource::v1alpha3::ResourcePoolStatusRequest;
 use api::{FieldErrors, Path, names};
 
@@ -19,23 +20,23 @@ impl Kind for ResourcePoolStatusRequest {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         set(&mut self.spec.limit, 100);
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = None;
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.status.clone_from(&old.status);
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec.clone_from(&old.spec);
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let path = Path::new("spec");
         required_text(errors, &path.child("driver"), &self.spec.driver, names::dns_subdomain);
         if let Some(pool) = &self.spec.pool_name {
@@ -46,7 +47,7 @@ impl Kind for ResourcePoolStatusRequest {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("spec"), &self.spec, &old.spec);
     }
 }

@@ -1,13 +1,13 @@
 //! CSIDriver.
 
+use api::features::{Features, Gate};
 use api::storage::v1::{CSIDriver, TokenRequest};
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
 
-use crate::defaults::{set, set_text};
+use crate::defaults::{next_generation, set, set_text};
 use crate::kind::{Column, Kind, KindInfo, Scope};
 use crate::printing::{AGE, NAME, age, column, name};
-use crate::rows::hooks::all_is_spec;
 use crate::validation::{immutable, one_of_present, projected};
 
 impl Kind for CSIDriver {
@@ -15,25 +15,30 @@ impl Kind for CSIDriver {
         singular: "csidriver",
         scope: Scope::Cluster,
         schema: "io.k8s.api.storage.v1.CSIDriver",
-        has_generation: true,
+
         unconditional_update: false,
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, features: &Features) {
         let spec = &mut self.spec;
         set(&mut spec.attach_required, true);
         set(&mut spec.pod_info_on_mount, false);
         set(&mut spec.storage_capacity, false);
         set_text(&mut spec.fs_group_policy, "ReadWriteOnceWithFSType");
         set(&mut spec.requires_republish, false);
-        set(&mut spec.se_linux_mount, false);
+        if features.has(Gate::SELinuxMountReadWriteOncePod) {
+            set(&mut spec.se_linux_mount, false);
+        }
+        if features.has(Gate::VolumeLimitScaling) {
+            set(&mut spec.prevent_pod_scheduling_if_missing, false);
+        }
         if spec.volume_lifecycle_modes.as_ref().is_none_or(Vec::is_empty) {
             spec.volume_lifecycle_modes = Some(vec!["Persistent".into()]);
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let path = Path::new("spec");
         let policy = self.spec.fs_group_policy.as_deref();
         one_of_present(errors, &path.child("fsGroupPolicy"), policy, &["File", "None", "ReadWriteOnceWithFSType"]);
@@ -53,7 +58,7 @@ impl Kind for CSIDriver {
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         let path = Path::new("spec");
         // The path is upstream's.
         immutable(errors, &path.child("attachedRequired"), &self.spec.attach_required, &old.spec.attach_required);
@@ -61,15 +66,22 @@ impl Kind for CSIDriver {
         immutable(errors, &path.child("volumeLifecycleModes"), new, old);
     }
 
-    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
-        let has_tokens = self.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty());
+    fn warnings(&self, old: Option<&Self>, features: &Features) -> Vec<String> {
+        let has_tokens = features.has(Gate::CSIServiceAccountTokenSecrets)
+            && self.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty());
         let is_changed = old.is_none_or(|old| old.spec.token_requests != self.spec.token_requests);
         let warning = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging \
                        of tokens in volume attributes";
         Vec::from_iter((has_tokens && is_changed && self.spec.service_account_token_in_secrets.is_none()).then(|| warning.to_owned()))
     }
 
-    all_is_spec!();
+    fn prepare_update(&mut self, old: &Self, features: &Features) {
+        let mut old = old.clone();
+        old.default_fields(features);
+        if self.spec != old.spec {
+            next_generation(&mut self.metadata);
+        }
+    }
 
     fn columns() -> &'static [Column] {
         const {

@@ -1,11 +1,13 @@
 //! CSINode.
 
+use api::features::{Features, Gate};
 use api::storage::v1::{CSINode, CSINodeDriver};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
 
-use crate::kind::{Column, Kind, KindInfo, Scope};
+use crate::kind::{Column, Kind, KindInfo, Scope, Subresource};
 use crate::printing::{AGE, NAME, age, column, name};
+use crate::rows::hooks::spec_and_status;
 use crate::validation::{each, immutable, not_negative_opt, required, volume_sources};
 
 const MAX_NODE_ID: usize = 256;
@@ -14,12 +16,23 @@ impl Kind for CSINode {
     const INFO: KindInfo = KindInfo {
         singular: "csinode",
         scope: Scope::Cluster,
+        subresources: &[Subresource::STATUS],
         schema: "io.k8s.api.storage.v1.CSINode",
         unconditional_update: false,
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn default_fields(&mut self, _: &Features) {
+        self.status.get_or_insert_default();
+    }
+
+    spec_and_status!();
+
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
+        self.status.iter().for_each(|status| crate::validation::health::of_node(errors, status));
+    }
+
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let drivers = &self.spec.drivers;
         for (index, driver) in drivers.iter().enumerate() {
             let path = Path::new("spec").child("drivers").index(index);
@@ -45,8 +58,12 @@ impl Kind for CSINode {
     }
 
     /// A driver may say anew how many volumes it takes, and nothing else.
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        let fixed = |driver: &CSINodeDriver| CSINodeDriver { allocatable: None, ..driver.clone() };
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        let fixed = |driver: &CSINodeDriver| CSINodeDriver {
+            allocatable: driver.allocatable.clone().filter(|_| !features.has(Gate::MutableCSINodeAllocatableCount)),
+            topology_keys: driver.topology_keys.clone().filter(|keys| !keys.is_empty()),
+            ..driver.clone()
+        };
         for driver in &self.spec.drivers {
             if let Some(known) = old.spec.drivers.iter().find(|known| known.name == driver.name) {
                 immutable(errors, &Path::new("spec").child("drivers"), &fixed(driver), &fixed(known));

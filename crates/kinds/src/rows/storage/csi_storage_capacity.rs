@@ -1,5 +1,6 @@
 //! CSIStorageCapacity.
 
+use api::features::Features;
 use api::storage::v1::CSIStorageCapacity;
 use api::{FieldErrors, Path, names};
 
@@ -15,28 +16,26 @@ impl Kind for CSIStorageCapacity {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         for amount in [&mut self.capacity, &mut self.maximum_volume_size].into_iter().flatten() {
             api::quantity::canonicalize(amount);
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         selectors::label_selector(errors, &Path::new("nodeTopology"), self.node_topology.as_ref());
         each(errors, &Path::new("storageClassName"), &self.storage_class_name, names::dns_subdomain(&self.storage_class_name));
-        for (field, amount) in [("capacity", &self.capacity), ("maximumVolumeSize", &self.maximum_volume_size)] {
-            if let Some(amount) = amount {
-                resources::amount(errors, &Path::new(field), "", amount);
-            }
+        if let Some(amount) = &self.capacity {
+            resources::amount(errors, &Path::new("capacity"), "", amount);
         }
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("nodeTopology"), &self.node_topology, &old.node_topology);
         immutable(errors, &Path::new("storageClassName"), &self.storage_class_name, &old.storage_class_name);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         let path = Path::new("nodeTopology");
         let Some(selector) = &self.node_topology else { return Vec::new() };
         let expressions = selector.match_expressions.iter().flatten().enumerate().filter_map(|(index, expression)| {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::core::v1::TopologySelectorTerm;
+use api::features::Features;
 use api::storage::v1::StorageClass;
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
@@ -22,12 +23,12 @@ impl Kind for StorageClass {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         set_text(&mut self.reclaim_policy, "Delete");
         set_text(&mut self.volume_binding_mode, "Immediate");
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         super::provisioner(errors, &Path::new("provisioner"), &self.provisioner);
         super::parameters(errors, self.parameters.as_ref(), true);
         one_of_present(errors, &Path::new("reclaimPolicy"), self.reclaim_policy.as_deref(), &["Delete", "Retain"]);
@@ -36,14 +37,14 @@ impl Kind for StorageClass {
         topologies(errors, self.allowed_topologies.as_deref().unwrap_or_default());
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("parameters"), &self.parameters, &old.parameters);
         immutable(errors, &Path::new("provisioner"), &self.provisioner, &old.provisioner);
         immutable(errors, &Path::new("reclaimPolicy"), &self.reclaim_policy, &old.reclaim_policy);
         immutable(errors, &Path::new("volumeBindingMode"), &self.volume_binding_mode, &old.volume_binding_mode);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         let mut found = Vec::new();
         for (index, term) in self.allowed_topologies.iter().flatten().enumerate() {
             let path = Path::new("allowedTopologies").index(index).child("matchLabelExpressions");

@@ -1,5 +1,6 @@
 //! VolumeAttachment.
 
+use api::features::Features;
 use api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentStatus};
 use api::{FieldErrors, Path, names};
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ impl Kind for VolumeAttachment {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         if let Some(spec) = &mut self.spec.source.inline_volume_spec {
             volumes::persistent(spec);
         }
@@ -32,7 +33,7 @@ impl Kind for VolumeAttachment {
 
     spec_and_status!();
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         let path = Path::new("spec");
         volume_sources::driver_name(errors, &path.child("attacher"), &self.spec.attacher);
         source(errors, &path.child("source"), &self.spec.source);
@@ -40,11 +41,11 @@ impl Kind for VolumeAttachment {
         status(errors, self.status.as_ref());
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
         status(errors, self.status.as_ref());
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         immutable(errors, &Path::new("spec"), &self.spec, &old.spec);
     }
 
@@ -83,8 +84,11 @@ fn source(errors: &mut FieldErrors, path: &Path, source: &VolumeAttachmentSource
         (Some(name), None) if name.is_empty() => {
             errors.required(&path.child("persistentVolumeName"), "must specify non empty persistentVolumeName");
         }
-        (Some(name), None) => each(errors, &path.child("persistentVolumeName"), name, names::dns_subdomain(name)),
-        (None, Some(_)) => {}
+        (Some(_), None) => {}
+        (None, Some(spec)) => crate::validation::persistent_volumes::inline(errors, &path.child("inlineVolumeSpec"), spec),
+    }
+    if let Some(name) = &source.persistent_volume_name {
+        each(errors, &path.child("persistentVolumeName"), name, names::dns_subdomain(name));
     }
 }
 
@@ -95,6 +99,9 @@ fn status(errors: &mut FieldErrors, status: Option<&VolumeAttachmentStatus>) {
         errors.too_long(&path.child("attachmentMetadata"), MAX_METADATA_BYTES);
     }
     for (field, error) in [("attachError", &status.attach_error), ("detachError", &status.detach_error)] {
+        if let Some(code) = error.as_ref().and_then(|error| error.error_code).map(i64::from) {
+            crate::validation::each_int(errors, &path.child(field).child("errorCode"), code, names::in_range(code, 0, i32::MAX.into()));
+        }
         if error.as_ref().and_then(|error| error.message.as_ref()).is_some_and(|message| message.len() > MAX_MESSAGE_BYTES) {
             // The number is upstream's.
             errors.too_long(&path.child(field).child("message"), MAX_METADATA_BYTES);

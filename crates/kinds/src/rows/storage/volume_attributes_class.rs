@@ -1,5 +1,6 @@
 //! VolumeAttributesClass.
 
+use api::features::Features;
 use api::storage::v1::VolumeAttributesClass;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -16,12 +17,12 @@ impl Kind for VolumeAttributesClass {
         ..KindInfo::of::<Self>()
     };
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, _: &Features) {
         super::provisioner(errors, &Path::new("driverName"), &self.driver_name);
         super::parameters(errors, self.parameters.as_ref(), false);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         for (field, same) in [("driverName", self.driver_name == old.driver_name), ("parameters", self.parameters == old.parameters)] {
             if !same {
                 errors.forbidden(&Path::new(field), &format!("updates to {field} are forbidden."));

@@ -3,6 +3,7 @@
 pub(super) mod validate;
 
 use api::batch::v1::{Job, JobSpec};
+use api::features::Features;
 use api::meta::v1::LabelSelector;
 use api::{FieldErrors, Path};
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ impl Kind for Job {
 
     const SELECTABLE: &[Selectable] = &[Selectable { path: "status.succeeded", ..Selectable::text("status.successful") }.or_else("0")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         default_spec(spec);
         let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone());
@@ -37,7 +38,7 @@ impl Kind for Job {
     }
 
     /// The selector of a job is its uid: metadata is complete before this runs.
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(Default::default());
         if let Some(uid) = self.metadata.uid.clone() {
             let name = self.metadata.name.clone().unwrap_or_default();
@@ -54,26 +55,27 @@ impl Kind for Job {
 
     spec_and_status!(updates);
 
-    fn validate(&self, errors: &mut FieldErrors) {
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
         let none = JobSpec::default();
         let (path, spec) = (Path::new("spec"), self.spec.as_ref().unwrap_or(&none));
-        validate::spec(errors, &path, spec);
+        validate::spec(errors, &path, spec, features);
         validate::selector(errors, &path, spec);
+        validate::generated_selector(errors, self, spec);
     }
 
-    fn validate_create(&self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
         validate::create(errors, self);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
-        validate::update(self, old, errors);
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        validate::update(self, old, errors, features);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
-        job_status::check(errors, self, old);
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        job_status::check(errors, self, old, features);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
+    fn warnings(&self, _old: Option<&Self>, _: &Features) -> Vec<String> {
         self.spec.iter().filter_map(|spec| too_many_indexes("spec", spec)).collect()
     }
 

@@ -1,13 +1,17 @@
 //! Rules on Jobs (pkg/apis/batch/validation). Those on their policies and their status are in `validation`.
 
-use api::batch::v1::{Job, JobSpec, JobStatus};
+use api::batch::v1::{Job, JobSchedulingConfiguration, JobSpec, JobStatus};
 use api::core::v1::{Affinity, Container, PodSpec};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
-use crate::validation::{each, immutable, job_policies, not_negative_opt, one_of_present, pod_template, selectors, shown};
+use crate::changes;
+use crate::validation::{
+    IMMUTABLE, each, immutable, job_policies, keyed, not_negative_opt, one_of_present, pod_template, selectors, shown,
+};
 
 /// The rules that a job and the template of a CronJob have in common.
-pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
+pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &JobSpec, features: &Features) {
     for (field, value) in [
         ("parallelism", spec.parallelism),
         ("completions", spec.completions),
@@ -41,8 +45,9 @@ pub fn spec(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
     job_policies::success_policy(errors, &path.child("successPolicy"), spec);
     let replacements: &[&str] = if spec.pod_failure_policy.is_some() { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
     one_of_present(errors, &path.child("podReplacementPolicy"), spec.pod_replacement_policy.as_deref(), replacements);
-    pod_template::pod_template(errors, &path.child("template"), &spec.template);
+    pod_template::pod_template(errors, &path.child("template"), &spec.template, features);
     restart_policy(errors, &path.child("template").child("spec").child("restartPolicy"), spec);
+    spec.scheduling.iter().for_each(|own| scheduling(errors, &path.child("scheduling"), own));
 }
 
 fn restart_policy(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
@@ -95,7 +100,7 @@ fn indexed(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
         errors.required(&path.child("completions"), "when completion mode is Indexed");
         return;
     };
-    if max_failed > completions {
+    if spec.max_failed_indexes > Some(completions) {
         errors.invalid(&max_path, max_failed, "must be less than or equal to completions");
     }
     if completions <= MANY || spec.backoff_limit_per_index.is_none() {
@@ -114,12 +119,14 @@ fn indexed(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
 
 /// A job's own selector, generated or not.
 pub fn selector(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
-    let Some(selector) = &spec.selector else {
+    if spec.selector.is_none() {
         errors.required(&path.child("selector"), "");
-        return;
-    };
-    selectors::label_selector(errors, &path.child("selector"), Some(selector));
-    pod_template::selected(errors, &path.child("template"), &spec.template, selector);
+    }
+    let before = errors.0.len();
+    selectors::label_selector(errors, &path.child("selector"), spec.selector.as_ref());
+    if errors.0.len() == before {
+        pod_template::selected(errors, &path.child("template"), &spec.template, spec.selector.as_ref());
+    }
 }
 
 /// The jobs of a CronJob select their pods by themselves.
@@ -135,23 +142,7 @@ pub fn no_selector(errors: &mut FieldErrors, path: &Path, spec: &JobSpec) {
 /// Labels by which a new job finds its pods, and the names that they get.
 pub fn create(errors: &mut FieldErrors, job: &Job) {
     let Some(spec) = &job.spec else { return };
-    let (name, uid) = (job.metadata.name.as_deref().unwrap_or_default(), job.metadata.uid.as_deref().unwrap_or_default());
-    if spec.manual_selector != Some(true) && spec.selector.is_some() {
-        let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
-        let path = Path::new("spec").child("template").child("metadata").child("labels");
-        for (key, value) in [
-            ("controller-uid", uid),
-            ("job-name", name),
-            ("batch.kubernetes.io/controller-uid", uid),
-            ("batch.kubernetes.io/job-name", name),
-        ] {
-            match labels.get(key) {
-                None => errors.required(&path.key(key), &format!("must be '{value}'")),
-                Some(own) if own != value => errors.invalid(&path.key(key), &shown(&labels), &format!("must be '{value}'")),
-                Some(_) => {}
-            }
-        }
-    }
+    let name = job.metadata.name.as_deref().unwrap_or_default();
     if let Some(completions) = spec.completions.filter(|count| *count > 0 && spec.completion_mode.as_deref() == Some("Indexed")) {
         let last = format!("{name}-{}", completions - 1);
         if !names::dns_label(&last).is_empty() {
@@ -161,7 +152,7 @@ pub fn create(errors: &mut FieldErrors, job: &Job) {
     }
 }
 
-pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
+pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors, features: &Features) {
     let (Some(spec), Some(before)) = (&new.spec, &old.spec) else { return };
     let path = Path::new("spec");
     if spec.completion_mode.as_deref() != Some("Indexed") {
@@ -172,19 +163,8 @@ pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
         errors.invalid(&path.child("completions"), completions, "can only be modified in tandem with spec.parallelism");
     }
     immutable(errors, &path.child("selector"), &spec.selector, &before.selector);
-    if before.suspend == Some(true) && old.status.as_ref().is_none_or(is_at_rest) {
-        let mut pod = spec.template.spec.clone();
-        if let (Some(pod), Some(before)) = (&mut pod, &before.template.spec) {
-            scheduling_directives(pod, before);
-            resources(&mut pod.containers, &before.containers);
-            resources(pod.init_containers.as_deref_mut().unwrap_or_default(), before.init_containers.as_deref().unwrap_or_default());
-        }
-        if pod != before.template.spec {
-            errors.invalid(&path.child("template.spec"), &codec::Codec::encode_value(&spec.template)["spec"], crate::validation::IMMUTABLE);
-        }
-    } else if spec.template != before.template {
-        errors.invalid(&path.child("template"), &codec::Codec::encode_value(&spec.template), crate::validation::IMMUTABLE);
-    }
+    template_update(errors, spec, before, &old.status.clone().unwrap_or_default(), features);
+    immutable(errors, &path.child("scheduling"), &fixed_scheduling(spec), &fixed_scheduling(before));
     immutable(errors, &path.child("completionMode"), &spec.completion_mode, &before.completion_mode);
     immutable(errors, &path.child("podFailurePolicy"), &spec.pod_failure_policy, &before.pod_failure_policy);
     immutable(errors, &path.child("backoffLimitPerIndex"), &spec.backoff_limit_per_index, &before.backoff_limit_per_index);
@@ -193,9 +173,9 @@ pub fn update(new: &Job, old: &Job, errors: &mut FieldErrors) {
 }
 
 /// Whether no pod of a suspended job runs: it never started, or the controller has stopped it.
-fn is_at_rest(status: &JobStatus) -> bool {
+fn is_at_rest(status: &JobStatus, features: &Features) -> bool {
     let is_stopped = status.conditions.iter().flatten().any(|condition| condition.type_ == "Suspended" && condition.status == "True");
-    (status.start_time.is_none() || is_stopped) && status.active.unwrap_or(0) == 0
+    (is_stopped || (status.start_time.is_none() && features.includes(changes::UNSTARTED_JOB_MUTABLE))) && status.active.unwrap_or(0) == 0
 }
 
 /// What decides where pods go may change while a job rests (KEP-2926), but for affinity between pods.
@@ -213,4 +193,90 @@ fn resources(containers: &mut [Container], before: &[Container]) {
     for (container, before) in containers.iter_mut().zip(before) {
         container.resources.clone_from(&before.resources);
     }
+}
+
+/// Without `manualSelector`, the selector and the template's labels must be the generated ones.
+pub fn generated_selector(errors: &mut FieldErrors, job: &Job, spec: &JobSpec) {
+    let Some(selector) = spec.selector.as_ref().filter(|_| spec.manual_selector != Some(true)) else { return };
+    let (name, uid) = (job.metadata.name.as_deref().unwrap_or_default(), job.metadata.uid.as_deref().unwrap_or_default());
+    let expected =
+        [("controller-uid", uid), ("job-name", name), ("batch.kubernetes.io/controller-uid", uid), ("batch.kubernetes.io/job-name", name)];
+    let (path, labels) =
+        (Path::new("spec.template.metadata.labels"), spec.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref()));
+    for (key, value) in expected {
+        match labels.and_then(|labels| labels.get(key)) {
+            None => errors.required(&path.key(key), &format!("must be '{value}'")),
+            Some(own) if own != value => errors.invalid(&path.key(key), &shown(&labels), &format!("must be '{value}'")),
+            Some(_) => {}
+        }
+    }
+    let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    if api::selector::Selector::from_label_selector(selector).is_ok_and(|parsed| !parsed.matches_opt(Some(&expected))) {
+        errors.invalid(&Path::new("spec.selector"), &shown(selector), "`selector` not auto-generated");
+    }
+}
+
+/// A suspended Job may change where its pods run and what they request.
+fn template_update(errors: &mut FieldErrors, spec: &JobSpec, before: &JobSpec, status: &JobStatus, features: &Features) {
+    if spec.template == before.template {
+        return;
+    }
+    let is_suspended = before.suspend == Some(true);
+    let is_at_rest = is_suspended && is_at_rest(status, features);
+    let may_move = if features.has(Gate::MutableSchedulingDirectivesForSuspendedJobs) {
+        is_at_rest
+    } else {
+        is_suspended && status.start_time.is_none()
+    };
+    let may_resize = is_at_rest && features.has(Gate::MutablePodResourcesForSuspendedJobs);
+    let (mut pod, old) = (spec.template.spec.clone().unwrap_or_default(), before.template.spec.clone().unwrap_or_default());
+    if may_move {
+        scheduling_directives(&mut pod, &old);
+    }
+    if may_resize {
+        resources(&mut pod.containers, &old.containers);
+        resources(pod.init_containers.as_deref_mut().unwrap_or_default(), old.init_containers.as_deref().unwrap_or_default());
+        if pod != old {
+            errors.invalid(&Path::new("spec.template.spec"), &codec::Codec::encode_value(&spec.template)["spec"], IMMUTABLE);
+        }
+    } else if !may_move || pod != old {
+        errors.invalid(&Path::new("spec.template"), &codec::Codec::encode_value(&spec.template), IMMUTABLE);
+    }
+}
+
+fn scheduling(errors: &mut FieldErrors, path: &Path, scheduling: &JobSchedulingConfiguration) {
+    if let Some(policy) = &scheduling.scheduling_policy {
+        let path = path.child("schedulingPolicy");
+        if policy.basic.is_some() == policy.gang.is_some() {
+            errors.invalid(&path, "", "must specify exactly one of: `basic`, `gang`");
+        }
+        if let Some(count) = policy.gang.as_ref().and_then(|gang| gang.min_count).filter(|count| *count < 1) {
+            errors.invalid(&path.child("gang.minCount"), count, "must be greater than or equal to 1");
+        }
+    }
+    if scheduling.disruption_mode.as_ref().is_some_and(|mode| mode.single.is_some() == mode.all.is_some()) {
+        errors.invalid(&path.child("disruptionMode"), "", "must specify exactly one of: `single`, `all`");
+    }
+    keyed(
+        errors,
+        &path.child("resourceClaims"),
+        scheduling.resource_claims.as_deref(),
+        4,
+        |claim| &claim.name,
+        |errors, path, claim| {
+            each(errors, &path.child("name"), &claim.name, names::dns_label(&claim.name));
+            if claim.resource_claim_name.is_some() == claim.resource_claim_template_name.is_some() {
+                errors.invalid(path, "", "must specify exactly one of: `resourceClaimName`, `resourceClaimTemplateName`");
+            }
+        },
+    );
+}
+
+/// Only the size of a gang may change.
+fn fixed_scheduling(spec: &JobSpec) -> Option<JobSchedulingConfiguration> {
+    let mut scheduling = spec.scheduling.clone()?;
+    if let Some(gang) = scheduling.scheduling_policy.as_mut().and_then(|policy| policy.gang.as_mut()) {
+        gang.min_count = None;
+    }
+    Some(scheduling)
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use api::core::v1::{PodAffinityTerm, PodSpec};
+use api::features::{Features, Gate};
 use api::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 type Labels = BTreeMap<String, String>;
 
-pub fn merge(spec: &mut PodSpec, labels: &Labels) {
+pub fn merge(spec: &mut PodSpec, labels: &Labels, features: &Features) {
     if let Some(affinity) = &mut spec.affinity {
         let near = affinity.pod_affinity.iter_mut().map(|pods| {
             (&mut pods.required_during_scheduling_ignored_during_execution, &mut pods.preferred_during_scheduling_ignored_during_execution)
@@ -21,7 +22,9 @@ pub fn merge(spec: &mut PodSpec, labels: &Labels) {
             preferred.iter_mut().flatten().for_each(|one| term(&mut one.pod_affinity_term, labels));
         }
     }
-    for constraint in spec.topology_spread_constraints.iter_mut().flatten() {
+    let merges =
+        features.has(Gate::MatchLabelKeysInPodTopologySpread) && features.has(Gate::MatchLabelKeysInPodTopologySpreadSelectorMerge);
+    for constraint in spec.topology_spread_constraints.iter_mut().flatten().filter(|_| merges) {
         add(constraint.label_selector.as_mut(), constraint.match_label_keys.as_deref(), "In", labels);
     }
 }
@@ -58,7 +61,7 @@ mod tests {
                     "labelSelector": spread, "matchLabelKeys": ["hash"] }] })
         };
         let mut made: PodSpec = serde_json::from_value(spec(json!({ "matchLabels": { "app": "a" } }), json!({}))).unwrap();
-        merge(&mut made, &Labels::from([("hash".into(), "1".into()), ("tenant".into(), "t".into())]));
+        merge(&mut made, &Labels::from([("hash".into(), "1".into()), ("tenant".into(), "t".into())]), &Features::default());
         let is = |key: &str, operator: &str, value: &str| json!({ "key": key, "operator": operator, "values": [value] });
         let both = json!({ "matchLabels": { "app": "a" }, "matchExpressions": [is("hash", "In", "1"), is("tenant", "NotIn", "t")] });
         let wanted = spec(both, json!({ "matchExpressions": [is("hash", "In", "1")] }));

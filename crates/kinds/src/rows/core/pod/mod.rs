@@ -1,8 +1,10 @@
 //! Pod: the row. Its table cells are in `print`, its rules on changes in `update`, its class of service in `qos`.
 
+mod container_status;
 mod label_keys;
 mod print;
 pub mod qos;
+mod resize;
 mod status;
 mod update;
 
@@ -10,6 +12,7 @@ use std::collections::BTreeMap;
 
 use api::FieldErrors;
 use api::core::v1::{AppArmorProfile, Pod, PodCondition, PodSpec, PodStatus};
+use api::features::{Features, Gate};
 use serde_json::Value;
 
 use crate::kind::{Column, Kind, KindInfo, Subresource};
@@ -54,24 +57,25 @@ impl Kind for Pod {
         Selectable::text("status.nominatedNodeName"),
     ];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, features: &Features) {
         let spec = self.spec.get_or_insert_default();
         defaults::pod_spec::pod_spec(spec);
-        defaults::pod_spec::pod(spec);
-        status::default_ips(self.status.get_or_insert_default());
+        defaults::pod_spec::pod(spec, features);
+        status::defaults(self.status.get_or_insert_default());
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, features: &Features) {
         let spec = self.spec.get_or_insert_default();
         fix_negative_grace(spec);
-        defaults::pod_spec::requests_without_limits(spec);
+        defaults::pod_spec::pod_resources(spec, features);
         if let Some(labels) = &self.metadata.labels {
-            label_keys::merge(spec, labels);
+            label_keys::merge(spec, labels, features);
         }
         if let Some(annotations) = &self.metadata.annotations {
             app_armor_fields(spec, annotations);
         }
-        let mut status = PodStatus { phase: Some("Pending".into()), qos_class: Some(qos::class(spec).into()), ..PodStatus::default() };
+        let mut status =
+            PodStatus { phase: Some("Pending".into()), qos_class: Some(qos::class(spec, features).into()), ..PodStatus::default() };
         if spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()) {
             status.conditions = Some(vec![PodCondition {
                 type_: "PodScheduled".into(),
@@ -85,59 +89,61 @@ impl Kind for Pod {
         self.status = Some(status);
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, features: &Features) {
         self.status = old.status.clone();
         let spec = self.spec.get_or_insert_default();
+        if spec.resources.is_none() && features.has(Gate::PodLevelResourcesFixDefaulting) {
+            spec.resources = old.spec.as_ref().and_then(|spec| spec.resources.clone());
+        }
         fix_negative_grace(spec);
-        // Only their own subresource adds ephemeral containers.
-        spec.ephemeral_containers = old.spec.as_ref().and_then(|spec| spec.ephemeral_containers.clone());
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         // It hardly ever differs, and a copy costs several times as much.
         if self.spec != old.spec {
             self.spec.clone_from(&old.spec);
         }
         let status = self.status.get_or_insert_default();
         let old = old.status.as_ref();
-        if status.qos_class.as_deref().unwrap_or_default().is_empty() {
+        let differs = status.qos_class.as_ref() != old.and_then(|old| old.qos_class.as_ref());
+        if status.qos_class.as_deref().unwrap_or_default().is_empty() || (differs && self.spec.as_ref().is_some_and(qos::is_ambiguous)) {
             status.qos_class = old.and_then(|old| old.qos_class.clone());
         }
         status::keep_observed_generations(status, old);
     }
 
-    fn prepare_part(&mut self, part: &str, old: &Self) {
+    fn prepare_part(&mut self, part: &str, old: &Self, features: &Features) {
         match part {
             "ephemeralcontainers" => update::prepare_ephemeral_containers(self, old),
-            "resize" => update::prepare_resize(self, old),
+            "resize" => resize::prepare(self, old, features),
             _ => {}
         }
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        validation::pod::pod(errors, self);
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        validation::pod::pod(errors, self, features);
     }
 
     fn is_as_valid_as(&self, old: &Self) -> bool {
         self.metadata.name == old.metadata.name && self.metadata.annotations == old.metadata.annotations && self.spec == old.spec
     }
 
-    fn validate_create(&self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, _: &Features) {
         validation::pod::created(errors, self);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         update::validate(self, old, errors);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors) {
-        status::validate(self, old, errors);
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
+        status::validate(self, old, errors, features);
     }
 
-    fn validate_part(&self, part: &str, old: &Self, errors: &mut FieldErrors) {
+    fn validate_part(&self, part: &str, old: &Self, errors: &mut FieldErrors, features: &Features) {
         match part {
             "ephemeralcontainers" => update::validate_ephemeral_containers(self, old, errors),
-            "resize" => update::validate_resize(self, old, errors),
+            "resize" => resize::validate(self, old, errors, features),
             "binding" => {
                 let node = self.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
                 crate::validation::optional_text(errors, &api::Path::new("spec").child("nodeName"), node, api::names::dns_subdomain);
@@ -201,7 +207,7 @@ mod tests {
             serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()
         };
         let mut new = pod("2");
-        new.prepare_part("resize", &pod("1"));
+        new.prepare_part("resize", &pod("1"), &Features::default());
         assert_eq!(new, pod("2"));
     }
 
@@ -211,7 +217,7 @@ mod tests {
             spec["containers"] = json!([{"name": "a"}]);
             let annotations = json!({"container.apparmor.security.beta.kubernetes.io/a": annotation});
             let mut pod: Pod = serde_json::from_value(json!({"metadata": {"annotations": annotations}, "spec": spec})).unwrap();
-            pod.prepare_create();
+            pod.prepare_create(&Features::default());
             assert_eq!(json!(pod.spec)["containers"][0]["securityContext"]["appArmorProfile"], expected, "{annotation}");
         };
         let confined = json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}});

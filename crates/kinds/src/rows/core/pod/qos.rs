@@ -3,11 +3,17 @@
 use std::collections::BTreeMap;
 
 use api::core::v1::{PodSpec, ResourceRequirements};
+use api::features::{Features, Gate};
 use api::quantity::{self, Amount};
 
+use crate::validation::pod_resources;
+
 /// `Guaranteed`, `Burstable` or `BestEffort`.
-pub fn class(spec: &PodSpec) -> &'static str {
-    if let Some(resources) = &spec.resources {
+pub fn class(spec: &PodSpec, features: &Features) -> &'static str {
+    let counts = |_: &&ResourceRequirements| {
+        features.has(Gate::PodLevelResources) && (pod_resources::is_set(spec) || !features.has(Gate::PodLevelResourcesFixKubeletQOSClass))
+    };
+    if let Some(resources) = spec.resources.as_ref().filter(counts) {
         return of(&[resources]);
     }
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
@@ -27,7 +33,8 @@ fn of(all: &[&ResourceRequirements]) -> &'static str {
             };
             let (request, limit) = (amount(&resources.requests), amount(&resources.limits));
             any |= request.is_some() || limit.is_some();
-            guaranteed &= limit.is_some() && (request.is_none() || request == limit);
+            guaranteed &=
+                limit.is_some() && (request == limit || resources.requests.as_ref().is_none_or(|requests| !requests.contains_key(name)));
         }
     }
     match (any, guaranteed) {
@@ -35,6 +42,14 @@ fn of(all: &[&ResourceRequirements]) -> &'static str {
         (true, true) => "Guaranteed",
         (true, false) => "Burstable",
     }
+}
+
+/// Whether a kubelet of another version may compute another class: with empty pod-level resources, or a request of zero.
+/// Its status updates must not be refused for that.
+pub fn is_ambiguous(spec: &PodSpec) -> bool {
+    let all = spec.containers.iter().chain(spec.init_containers.iter().flatten()).flat_map(|container| &container.resources);
+    let mut requests = all.chain(&spec.resources).flat_map(|resources| resources.requests.iter().flatten());
+    (spec.resources.is_some() && !pod_resources::is_set(spec)) || requests.any(|(_, amount)| amount.0 == "0")
 }
 
 #[cfg(test)]
@@ -55,7 +70,7 @@ mod tests {
         ] {
             let containers: Vec<_> = resources.as_array().expect("a list").iter().map(|r| json!({"name": "a", "resources": r})).collect();
             let spec: PodSpec = serde_json::from_value(json!({ "containers": containers })).expect("a spec");
-            assert_eq!(class(&spec), expected, "{resources}");
+            assert_eq!(class(&spec, &Features::default()), expected, "{resources}");
         }
     }
 }

@@ -3,12 +3,16 @@
 use std::net::IpAddr;
 
 use api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodIP, PodSpec, PodStatus};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
+use super::container_status;
+use crate::defaults::resource_list;
+use crate::validation::addresses;
 use crate::validation::{self, each, pod_meta, shown};
 
 /// The address and the list say the same. Where they differ the address wins: its writer may not know the list.
-pub fn default_ips(status: &mut PodStatus) {
+fn default_ips(status: &mut PodStatus) {
     let first = status.pod_ips.iter().flatten().next().map(|first| &first.ip);
     match status.pod_ip.as_ref().filter(|ip| !ip.is_empty()) {
         None => status.pod_ip = first.cloned(),
@@ -36,7 +40,7 @@ pub fn keep_observed_generations(new: &mut PodStatus, old: Option<&PodStatus>) {
 }
 
 /// PUT and PATCH of `status`.
-pub fn validate(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
+pub fn validate(new: &Pod, old: &Pod, errors: &mut FieldErrors, features: &Features) {
     let (no_spec, no_status) = (PodSpec::default(), PodStatus::default());
     let (status, before) = (new.status.as_ref().unwrap_or(&no_status), old.status.as_ref().unwrap_or(&no_status));
     let (spec, old_spec) = (new.spec.as_ref().unwrap_or(&no_spec), old.spec.as_ref().unwrap_or(&no_spec));
@@ -44,7 +48,7 @@ pub fn validate(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
     pod_meta::annotations_update(errors, &annotations, new.metadata.annotations.as_ref(), old.metadata.annotations.as_ref());
     let path = Path::new("status");
     conditions(errors, &path.child("conditions"), status);
-    nominated(errors, &path.child("nominatedNodeName"), status, before, old_spec);
+    nominated(errors, &path.child("nominatedNodeName"), status, before, old_spec, features);
     if let Some(generation) = status.observed_generation.filter(|generation| *generation < 0) {
         errors.invalid(&path.child("observedGeneration"), generation, "must be a non-negative integer");
     }
@@ -59,8 +63,10 @@ pub fn validate(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
         states(errors, &path.child(field), new.as_deref().unwrap_or_default(), old.as_deref().unwrap_or_default(), old_spec);
     }
     claims(errors, &path.child("resourceClaimStatuses"), status, spec);
-    pod_ips(errors, &path, status, before);
-    host_ips(errors, &path, status, before);
+    container_status::validate(errors, status, spec);
+    validation::health::of_pod(errors, status);
+    pod_ips(errors, &path, status, before, features);
+    host_ips(errors, &path, status, before, features);
 }
 
 fn conditions(errors: &mut FieldErrors, path: &Path, status: &PodStatus) {
@@ -73,13 +79,13 @@ fn conditions(errors: &mut FieldErrors, path: &Path, status: &PodStatus) {
     }
 }
 
-fn nominated(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus, spec: &PodSpec) {
+fn nominated(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus, spec: &PodSpec, features: &Features) {
     let node = status.nominated_node_name.as_deref().unwrap_or_default();
     if node.is_empty() || status.nominated_node_name == before.nominated_node_name {
         return;
     }
     each(errors, path, node, names::dns_subdomain(node));
-    if !spec.node_name.as_deref().unwrap_or_default().is_empty() {
+    if !spec.node_name.as_deref().unwrap_or_default().is_empty() && features.has(Gate::ClearingNominatedNodeNameAfterBinding) {
         errors.forbidden(path, "may not be set on pods that are already bound to a node");
     }
 }
@@ -94,8 +100,8 @@ fn states(errors: &mut FieldErrors, path: &Path, new: &[ContainerStatus], old: &
     }
     for (index, before) in old.iter().enumerate() {
         let Some(ended) = before.state.as_ref().and_then(|state| state.terminated.as_ref()) else { continue };
-        let Some(after) = new.iter().find(|status| status.name == before.name) else { continue };
-        let has_ended = after.state.as_ref().is_some_and(|state| state.terminated.is_some());
+        let mut namesakes = new.iter().filter(|status| status.name == before.name);
+        let has_ended = namesakes.all(|after| after.state.as_ref().is_some_and(|state| state.terminated.is_some()));
         let may_restart = all().find(|c| c.name == before.name).is_some_and(|c| restarts(c, spec, ended.exit_code));
         if !has_ended && !may_restart {
             errors.forbidden(&path.index(index).child("state"), "may not be transitioned to non-terminated state");
@@ -134,28 +140,37 @@ fn claims(errors: &mut FieldErrors, path: &Path, status: &PodStatus, spec: &PodS
     }
 }
 
-fn pod_ips(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus) {
+fn pod_ips(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus, features: &Features) {
     let list = |status: &PodStatus| -> Vec<String> { status.pod_ips.iter().flatten().map(|ip| ip.ip.clone()).collect() };
-    family(errors, &path.child("podIPs"), &list(status), &list(before), &shown(&status.pod_ips));
+    family(errors, &path.child("podIPs"), &list(status), &list(before), &shown(&status.pod_ips), features);
 }
 
-fn host_ips(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus) {
+fn host_ips(errors: &mut FieldErrors, path: &Path, status: &PodStatus, before: &PodStatus, features: &Features) {
     let list = |status: &PodStatus| -> Vec<String> { status.host_ips.iter().flatten().map(|ip| ip.ip.clone()).collect() };
     let (ips, path) = (list(status), path.child("hostIPs"));
-    if let Some(ip) = ips.first().filter(|ip| Some(*ip) != status.host_ip.as_ref()) {
+    if let Some(ip) = ips.first().filter(|ip| *ip != status.host_ip.as_deref().unwrap_or_default()) {
         errors.invalid(&path.index(0).child("ip"), ip, "must be equal to `hostIP`");
     }
-    family(errors, &path, &ips, &list(before), &shown(&status.host_ips));
+    family(errors, &path, &ips, &list(before), &shown(&status.host_ips), features);
 }
 
 /// At most one address of each kind. Addresses that were there before may be written in any way.
-fn family(errors: &mut FieldErrors, path: &Path, ips: &[String], before: &[String], value: &serde_json::Value) {
+fn family(errors: &mut FieldErrors, path: &Path, ips: &[String], before: &[String], value: &serde_json::Value, features: &Features) {
     for (index, ip) in ips.iter().enumerate().filter(|(_, ip)| !before.contains(ip)) {
-        each(errors, &path.index(index), ip, names::ip(ip));
+        each(errors, &path.index(index), ip, addresses::ip(ip, features));
     }
     let is_v6 = |ip: &String| ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
     let both = ips.len() == 2 && is_v6(&ips[0]) != is_v6(&ips[1]);
     if ips.len() > 1 && !both {
         errors.invalid(path, value, "may specify no more than one IP for each IP family");
+    }
+}
+
+pub fn defaults(status: &mut PodStatus) {
+    default_ips(status);
+    let lists = [&mut status.container_statuses, &mut status.init_container_statuses, &mut status.ephemeral_container_statuses];
+    for container in lists.into_iter().flatten().flatten() {
+        resource_list(&mut container.allocated_resources);
+        container.resources.iter_mut().flat_map(|resources| [&mut resources.limits, &mut resources.requests]).for_each(resource_list);
     }
 }

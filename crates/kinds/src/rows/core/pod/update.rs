@@ -1,9 +1,7 @@
 //! Rules on changes of a pod, by subresource (pkg/apis/core/validation: ValidatePodUpdate and friends). Those on its status are in `status`.
 
-use std::collections::BTreeMap;
-
-use api::core::v1::{Affinity, Container, NodeAffinity, NodeSelectorTerm, Pod, PodSpec, ResourceRequirements, Toleration};
-use api::{FieldErrors, Path, Quantity, names};
+use api::core::v1::{Affinity, Container, NodeAffinity, NodeSelectorTerm, Pod, PodSpec, Toleration};
+use api::{FieldErrors, Path, names};
 
 use crate::validation::{self, pod_meta, shown};
 
@@ -71,7 +69,9 @@ fn tolerations(errors: &mut FieldErrors, path: &Path, new: &PodSpec, old: &PodSp
 
 fn gates(errors: &mut FieldErrors, path: &Path, new: &PodSpec, old: &PodSpec) {
     for (index, gate) in new.scheduling_gates.iter().flatten().enumerate() {
-        if !old.scheduling_gates.iter().flatten().any(|old| old.name == gate.name) {
+        if !old.scheduling_gates.iter().flatten().any(|old| old.name == gate.name)
+            && !new.scheduling_gates.iter().flatten().skip(index + 1).any(|later| later == gate)
+        {
             let detail = format!("only deletion is allowed, but found new scheduling gate '{}'", gate.name);
             errors.forbidden(&path.index(index).child("name"), &detail);
         }
@@ -91,7 +91,14 @@ fn with_allowed_changes(new: &PodSpec, old: &PodSpec) -> PodSpec {
     spec.active_deadline_seconds = old.active_deadline_seconds;
     spec.tolerations.clone_from(&old.tolerations);
     spec.scheduling_gates.clone_from(&old.scheduling_gates);
-    spec.ephemeral_containers.clone_from(&old.ephemeral_containers);
+    // Stored projections differ in whether they have an empty list or none.
+    for (new, old) in spec.volumes.iter_mut().flatten().zip(old.volumes.iter().flatten()) {
+        if let (Some(new), Some(old)) = (&mut new.projected, &old.projected)
+            && new.sources.iter().chain(&old.sources).all(Vec::is_empty)
+        {
+            new.sources.clone_from(&old.sources);
+        }
+    }
     if old.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) && spec.termination_grace_period_seconds == Some(1) {
         spec.termination_grace_period_seconds = old.termination_grace_period_seconds;
     }
@@ -153,7 +160,7 @@ pub fn prepare_ephemeral_containers(new: &mut Pod, old: &Pod) {
 /// Ephemeral containers can be added, never changed or removed.
 pub fn validate_ephemeral_containers(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
     if pod_meta::is_mirror(&old.metadata) {
-        errors.forbidden(&Path::default(), "static pods do not support ephemeral containers");
+        errors.forbidden(&Path::new("[]"), "static pods do not support ephemeral containers");
         return;
     }
     let path = Path::new("spec").child("ephemeralContainers");
@@ -167,146 +174,5 @@ pub fn validate_ephemeral_containers(new: &Pod, old: &Pod, errors: &mut FieldErr
             }
             Some(_) => {}
         }
-    }
-}
-
-/// PUT and PATCH of `resize`: only resources and resize policies are taken from what was sent.
-pub fn prepare_resize(new: &mut Pod, old: &Pod) {
-    let sent = new.spec.take().unwrap_or_default();
-    *new = old.clone();
-    let spec = new.spec.get_or_insert_default();
-    spec.resources = sent.resources;
-    let merge = |old: &mut Vec<Container>, sent: Vec<Container>| {
-        // Other containers than the pod's stay as they were sent, to be refused.
-        if !old.iter().map(|old| &old.name).eq(sent.iter().map(|sent| &sent.name)) {
-            *old = sent;
-            return;
-        }
-        for (container, sent) in old.iter_mut().zip(sent) {
-            (container.resources, container.resize_policy) = (sent.resources, sent.resize_policy);
-        }
-    };
-    merge(&mut spec.containers, sent.containers);
-    let sent = sent.init_containers.unwrap_or_default();
-    if spec.init_containers.is_some() || !sent.is_empty() {
-        merge(spec.init_containers.get_or_insert_default(), sent);
-    }
-}
-
-/// Refuses other containers than the pod has, and says whether there were none.
-fn same_containers(errors: &mut FieldErrors, field: &str, new: &[Container], old: &[Container]) -> bool {
-    let path = Path::new("spec").child(field);
-    if new.len() != old.len() {
-        errors.forbidden(&path, &format!("{field} may not be added or removed on resize"));
-        return false;
-    }
-    let count = errors.0.len();
-    for index in (0..new.len()).filter(|index| new[*index].name != old[*index].name) {
-        errors.forbidden(&path.index(index).child("name"), &format!("{field} may not be renamed or reordered on resize"));
-    }
-    errors.0.len() == count
-}
-
-/// A resize changes cpu and memory only, and never the class of service.
-pub fn validate_resize(new: &Pod, old: &Pod, errors: &mut FieldErrors) {
-    let empty = PodSpec::default();
-    let (spec, before) = (new.spec.as_ref().unwrap_or(&empty), old.spec.as_ref().unwrap_or(&empty));
-    let is_windows = before.os.as_ref().is_some_and(|os| os.name == "windows");
-    if pod_meta::is_mirror(&old.metadata) || is_windows {
-        let what = if is_windows { "windows" } else { "static" };
-        errors.forbidden(&Path::default(), &format!("{what} pods cannot be resized"));
-        return;
-    }
-    let (inits, old_inits) = (spec.init_containers.as_deref().unwrap_or_default(), before.init_containers.as_deref().unwrap_or_default());
-    if !same_containers(errors, "containers", &spec.containers, &before.containers)
-        || !same_containers(errors, "initContainers", inits, old_inits)
-    {
-        return;
-    }
-    let path = Path::new("spec");
-    if super::qos::class(spec) != super::qos::class(before) {
-        errors.invalid(&path, super::qos::class(spec), "Pod QOS Class may not change as a result of resizing");
-    }
-    let count = errors.0.len();
-    resized_pod(errors, &path, spec.resources.as_ref(), before.resources.as_ref());
-    resized(errors, &path.child("containers"), &spec.containers, &before.containers, &path, "only cpu and memory resources are mutable");
-    for (index, (new, old)) in inits.iter().zip(old_inits).enumerate() {
-        let path = path.child("initContainers");
-        let detail = "only cpu and memory resources for init or sidecar containers are mutable";
-        resized_one(errors, &path.index(index), new, old, &path.index(index), detail);
-    }
-    let mut rest = spec.clone();
-    rest.containers.clone_from(&before.containers);
-    rest.init_containers.clone_from(&before.init_containers);
-    rest.resources.clone_from(&before.resources);
-    if errors.0.len() == count && rest != *before {
-        errors.forbidden(&path, "only cpu and memory resources are mutable");
-    }
-}
-
-fn resized(errors: &mut FieldErrors, path: &Path, new: &[Container], old: &[Container], others_path: &Path, detail: &str) {
-    for (index, (new, old)) in new.iter().zip(old).enumerate() {
-        resized_one(errors, &path.index(index), new, old, others_path, detail);
-    }
-}
-
-fn resized_one(errors: &mut FieldErrors, path: &Path, new: &Container, old: &Container, others_path: &Path, detail: &str) {
-    let none = ResourceRequirements::default();
-    let (resources, before) = (new.resources.as_ref().unwrap_or(&none), old.resources.as_ref().unwrap_or(&none));
-    removed(errors, &path.child("resources"), resources, before, "resource");
-    let kept = Container { resources: Some(others(resources, before)), ..new.clone() };
-    let old = Container { resources: Some(others(before, before)), ..old.clone() };
-    if kept != old {
-        errors.forbidden(others_path, detail);
-    }
-}
-
-fn resized_pod(errors: &mut FieldErrors, path: &Path, new: Option<&ResourceRequirements>, old: Option<&ResourceRequirements>) {
-    let none = ResourceRequirements::default();
-    match (new, old) {
-        (None, None) => return,
-        (None, Some(_)) => {
-            errors.forbidden(&path.child("resources"), "pod-level resources cannot be removed");
-            return;
-        }
-        (Some(new), Some(old)) => removed(errors, &path.child("resources"), new, old, "pod-level resource"),
-        (Some(_), None) => {}
-    }
-    let (new, old) = (new.unwrap_or(&none), old.unwrap_or(&none));
-    if others(new, old) != others(old, old) {
-        errors.forbidden(path, "only cpu and memory resources are mutable at pod-level");
-    }
-}
-
-type Amounts = BTreeMap<String, Quantity>;
-
-fn removed(errors: &mut FieldErrors, path: &Path, new: &ResourceRequirements, old: &ResourceRequirements, what: &str) {
-    let is_kept = |new: &Option<Amounts>, old: &Option<Amounts>| {
-        old.iter().flatten().all(|(name, _)| new.as_ref().is_some_and(|new| new.contains_key(name)))
-    };
-    if !is_kept(&new.requests, &old.requests) {
-        errors.forbidden(&path.child("requests"), &format!("{what} requests cannot be removed"));
-    }
-    if !is_kept(&new.limits, &old.limits) {
-        errors.forbidden(&path.child("limits"), &format!("{what} limits cannot be removed"));
-    }
-}
-
-/// The resources with cpu and memory as they were.
-fn others(resources: &ResourceRequirements, old: &ResourceRequirements) -> ResourceRequirements {
-    let kept = |new: &Option<Amounts>, old: &Option<Amounts>| -> Option<Amounts> {
-        let mut list = new.clone().unwrap_or_default();
-        for name in ["cpu", "memory"] {
-            match old.as_ref().and_then(|old| old.get(name)) {
-                Some(amount) => _ = list.insert(name.to_owned(), amount.clone()),
-                None => _ = list.remove(name),
-            }
-        }
-        Some(list)
-    };
-    ResourceRequirements {
-        requests: kept(&resources.requests, &old.requests),
-        limits: kept(&resources.limits, &old.limits),
-        claims: resources.claims.clone(),
     }
 }

@@ -57,7 +57,7 @@ fn by_family(errors: &mut FieldErrors, path: &Path, ips: &[String], families: &[
         errors.invalid(path, &shown(&ips), "may specify no more than one IP for each IP family");
     }
     for (index, (ip, wanted)) in ips.iter().zip(families).enumerate().filter(|(_, (ip, _))| *ip != "None") {
-        if family(ip) != wanted {
+        if family(ip) != wanted && matches!(wanted.as_str(), "IPv4" | "IPv6") {
             errors.invalid(&path.index(index), ip, &format!("expected an {wanted} value as indicated by `ipFamilies[{index}]`"));
         }
     }

@@ -5,6 +5,7 @@ mod validate;
 mod warnings;
 
 use api::core::v1::{Service, ServicePort, ServiceSpec};
+use api::features::Features;
 use api::{FieldErrors, IntOrString};
 use serde_json::{Value, json};
 
@@ -12,6 +13,7 @@ use crate::defaults::{set, set_text};
 use crate::kind::{Column, Kind, KindInfo, NameRule, Subresource};
 use crate::printing::{AGE, NAME, NONE, age, column, labels, name, or_none, wide};
 use crate::selecting::Selectable;
+use crate::validation::{metadata, service_name};
 
 pub use addresses::cluster_ips;
 
@@ -38,7 +40,7 @@ impl Kind for Service {
 
     const SELECTABLE: &[Selectable] = &[Selectable::text("spec.clusterIP"), Selectable::text("spec.type")];
 
-    fn default_fields(&mut self) {
+    fn default_fields(&mut self, _: &Features) {
         let spec = self.spec.get_or_insert_default();
         default_spec(spec);
         let balancer = self.status.get_or_insert_default().load_balancer.get_or_insert_default();
@@ -49,11 +51,11 @@ impl Kind for Service {
         }
     }
 
-    fn prepare_create(&mut self) {
+    fn prepare_create(&mut self, _: &Features) {
         self.status = Some(api::core::v1::ServiceStatus { load_balancer: Some(Default::default()), ..Default::default() });
     }
 
-    fn prepare_update(&mut self, old: &Self) {
+    fn prepare_update(&mut self, old: &Self, _: &Features) {
         self.status = old.status.clone();
         if let (Some(new), Some(old)) = (&mut self.spec, &old.spec) {
             drop_type_dependent(new, old);
@@ -65,24 +67,28 @@ impl Kind for Service {
         }
     }
 
-    fn prepare_status_update(&mut self, old: &Self) {
+    fn prepare_status_update(&mut self, old: &Self, _: &Features) {
         self.spec = old.spec.clone();
     }
 
-    fn validate(&self, errors: &mut FieldErrors) {
-        validate::service(self, errors);
+    fn validate(&self, errors: &mut FieldErrors, features: &Features) {
+        validate::service(self, errors, features);
     }
 
-    fn validate_update(&self, old: &Self, errors: &mut FieldErrors) {
+    fn validate_create(&self, errors: &mut FieldErrors, features: &Features) {
+        metadata::narrower_name(errors, &self.metadata, service_name(features));
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
         validate::update(self, old, errors);
     }
 
-    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
-        validate::status(self, errors);
+    fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, features: &Features) {
+        validate::status(self, errors, features);
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
-        warnings::of(self)
+    fn warnings(&self, _old: Option<&Self>, features: &Features) -> Vec<String> {
+        warnings::of(self, features)
     }
 
     fn columns() -> &'static [Column] {
@@ -122,7 +128,7 @@ pub fn is_headless(spec: &ServiceSpec) -> bool {
 
 /// Whether the type comes with an address of its own.
 pub fn needs_cluster_ip(spec: &ServiceSpec) -> bool {
-    matches!(spec.type_.as_deref(), Some("ClusterIP" | "NodePort" | "LoadBalancer"))
+    spec.type_.as_deref() != Some("ExternalName")
 }
 
 pub fn needs_node_port(spec: &ServiceSpec) -> bool {
@@ -175,7 +181,7 @@ fn default_spec(spec: &mut ServiceSpec) {
     if matches!(type_, "NodePort" | "LoadBalancer" | "ClusterIP") {
         set(&mut spec.internal_traffic_policy, "Cluster".to_owned());
     } else if type_ == "ExternalName" {
-        spec.internal_traffic_policy = None;
+        spec.internal_traffic_policy.take_if(|policy| policy == "Cluster" || policy == "Local");
     }
     if type_ == "LoadBalancer" {
         set(&mut spec.allocate_load_balancer_node_ports, true);

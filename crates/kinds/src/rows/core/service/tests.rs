@@ -1,19 +1,20 @@
 //! Tests of the Service row.
 
 use api::FieldErrors;
+use api::features::Features;
 use serde_json::json;
 
 use super::*;
 
 fn service(spec: Value) -> Service {
     let mut service: Service = serde_json::from_value(json!({"metadata": {"name": "web"}, "spec": spec})).expect("a service");
-    service.default_fields();
+    service.default_fields(&Features::default());
     service
 }
 
 fn check(spec: Value, expected: &[&str]) {
     let mut errors = FieldErrors::default();
-    service(spec).validate(&mut errors);
+    service(spec).validate(&mut errors, &Features::default());
     let texts: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(texts.len(), expected.len(), "{texts:?}");
     for (text, start) in texts.iter().zip(expected) {
@@ -41,11 +42,11 @@ fn rules() {
 fn an_update_keeps_what_was_allocated() {
     let old = service(json!({"type": "NodePort", "clusterIP": "10.0.0.5", "ports": [{"port": 80, "nodePort": 30001}]}));
     let mut new = service(json!({"type": "NodePort", "ports": [{"port": 80}]}));
-    new.prepare_update(&old);
+    new.prepare_update(&old, &Features::default());
     assert_eq!(new.spec, old.spec);
     let mut errors = FieldErrors::default();
     let changed = service(json!({"type": "NodePort", "clusterIP": "10.0.0.6", "ports": [{"port": 80}]}));
-    changed.validate_update(&old, &mut errors);
+    changed.validate_update(&old, &mut errors, &Features::default());
     assert_eq!(errors.0[0].to_string(), "spec.clusterIPs[0]: Invalid value: [\"10.0.0.6\"]: may not change once set");
 }
 
@@ -57,7 +58,7 @@ fn node_ports_through_an_update() {
     let manual = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [a, b]});
     let check = |old: &Value, new: Value, expected: &[i32]| {
         let mut new = service(new);
-        new.prepare_update(&service(old.clone()));
+        new.prepare_update(&service(old.clone()), &Features::default());
         let ports = new.spec.unwrap().ports.unwrap();
         assert_eq!(ports.iter().map(|port| port.node_port.unwrap_or(0)).collect::<Vec<_>>(), expected);
     };

@@ -1,6 +1,7 @@
 //! Rules on Services (pkg/apis/core/validation: ValidateService). Those on their addresses are in `addresses`.
 
 use api::core::v1::{LoadBalancerIngress, Service, ServicePort, ServiceSpec};
+use api::features::{Features, Gate};
 use api::{FieldErrors, Path, names};
 
 use super::{addresses, is_external, is_headless};
@@ -16,7 +17,7 @@ pub const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
-pub fn service(service: &Service, errors: &mut FieldErrors) {
+pub fn service(service: &Service, errors: &mut FieldErrors, features: &Features) {
     let none = ServiceSpec::default();
     let (path, spec) = (Path::new("spec"), service.spec.as_ref().unwrap_or(&none));
     let annotation = |key: &str| service.metadata.annotations.as_ref().and_then(|annotations| annotations.get(key));
@@ -33,16 +34,13 @@ pub fn service(service: &Service, errors: &mut FieldErrors) {
     addresses::cluster_ips(errors, &path, spec);
     for (index, ip) in spec.external_ips.iter().flatten().enumerate() {
         let path = path.child("externalIPs").index(index);
-        match names::ip(ip) {
-            problems if problems.is_empty() => endpoint_ip(errors, &path, ip),
-            problems => each(errors, &path, ip, problems),
-        }
+        endpoint_ip(errors, &path, ip, features);
     }
     one_of(errors, &path.child("type"), spec.type_.as_deref(), TYPES);
     repeated_ports(errors, &path.child("ports"), spec);
-    source_ranges(errors, &path, spec, annotation(SOURCE_RANGES));
+    source_ranges(errors, &path, spec, annotation(SOURCE_RANGES), features);
     balancer(errors, &path, spec);
-    traffic_policies(errors, &path, spec);
+    traffic_policies(errors, &path, spec, features);
 }
 
 fn type_of(spec: &ServiceSpec) -> &str {
@@ -145,7 +143,7 @@ fn affinity(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec) {
     }
 }
 
-fn source_ranges(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec, annotation: Option<&String>) {
+fn source_ranges(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec, annotation: Option<&String>, features: &Features) {
     let ranges = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
     let is_balanced = type_of(spec) == "LoadBalancer";
     if !ranges.is_empty() {
@@ -155,7 +153,7 @@ fn source_ranges(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec, anno
             errors.forbidden(&path, FOR_BALANCERS);
         }
         for (index, range) in ranges.iter().enumerate() {
-            each(errors, &path.index(index), range.trim(), names::cidr(range.trim()));
+            each(errors, &path.index(index), range.trim(), crate::validation::addresses::cidr(range.trim(), features));
         }
     } else if let Some(text) = annotation {
         let path = Path::new("metadata").child("annotations").key(SOURCE_RANGES);
@@ -163,7 +161,7 @@ fn source_ranges(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec, anno
             errors.forbidden(&path, FOR_BALANCERS);
         }
         for range in text.split(',').map(str::trim).filter(|_| !text.trim().is_empty()) {
-            each(errors, &path, range, names::cidr(range));
+            each(errors, &path, range, crate::validation::addresses::cidr(range, features));
         }
     }
 }
@@ -186,7 +184,7 @@ fn needs_health_check(spec: &ServiceSpec) -> bool {
     type_of(spec) == "LoadBalancer" && spec.external_traffic_policy.as_deref() == Some("Local")
 }
 
-fn traffic_policies(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec) {
+fn traffic_policies(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec, features: &Features) {
     let external = spec.external_traffic_policy.as_deref().unwrap_or_default();
     let external_path = path.child("externalTrafficPolicy");
     let type_ = type_of(spec);
@@ -208,7 +206,11 @@ fn traffic_policies(errors: &mut FieldErrors, path: &Path, spec: &ServiceSpec) {
         errors.required(&path.child("internalTrafficPolicy"), "");
     }
     one_of_present(errors, &path.child("internalTrafficPolicy"), internal, &["Cluster", "Local"]);
-    let distributions = &["PreferClose", "PreferSameZone", "PreferSameNode"];
+    let distributions: &[&str] = if features.has(Gate::PreferSameTrafficDistribution) {
+        &["PreferClose", "PreferSameZone", "PreferSameNode"]
+    } else {
+        &["PreferClose"]
+    };
     one_of_present(errors, &path.child("trafficDistribution"), spec.traffic_distribution.as_deref(), distributions);
 }
 
@@ -227,7 +229,7 @@ pub fn update(new: &Service, old: &Service, errors: &mut FieldErrors) {
 }
 
 /// The addresses that a load balancer gave.
-pub fn status(new: &Service, errors: &mut FieldErrors) {
+pub fn status(new: &Service, errors: &mut FieldErrors, features: &Features) {
     let balancer = new.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let list = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
     let path = Path::new("status").child("loadBalancer").child("ingress");
@@ -237,14 +239,14 @@ pub fn status(new: &Service, errors: &mut FieldErrors) {
         return;
     }
     for (index, ingress) in list.iter().enumerate() {
-        self::ingress(errors, &path.index(index), ingress);
+        self::ingress(errors, &path.index(index), ingress, features);
     }
 }
 
-fn ingress(errors: &mut FieldErrors, path: &Path, ingress: &LoadBalancerIngress) {
+fn ingress(errors: &mut FieldErrors, path: &Path, ingress: &LoadBalancerIngress, features: &Features) {
     let ip = ingress.ip.as_deref().unwrap_or_default();
     if !ip.is_empty() {
-        each(errors, &path.child("ip"), ip, names::ip(ip));
+        each(errors, &path.child("ip"), ip, crate::validation::addresses::ip(ip, features));
     }
     match ingress.ip_mode.as_deref() {
         None if !ip.is_empty() => errors.required(&path.child("ipMode"), "must be specified when `ip` is set"),
