@@ -1,80 +1,15 @@
 # Every known difference between our API server's responses and upstream's.
 # A pattern is searched in the line `CASE | FIELD | OURS | UPSTREAM`; `*` matches any text.
-# An entry with `since` applies only to an upstream older than that minor version.
-
-# Version differences
-- reason: new resources, storage versions, columns and warnings
-  since: 36
-  patterns:
-  - discovery *.mutatingadmissionpolic* | absent
-  - discovery /apis/resource.k8s.io/v1 *.storageVersionHash
-  - discovery *.volumeattributesclasses.storageVersionHash
-  - verbs v1/ServiceAccount table
-  - rules Service *.warnings | *is deprecated* | []
-  - CSIDriver *.warnings | *serviceAccountTokenInSecrets is unset
-- reason: fields and updates whose feature gates are now on by default
-  since: 36
-  patterns:
-  - Pod *fileKeyRef
-  - Pod spec.*ontainers.0.restartPolicy
-  - Pod spec.hostnameOverride
-  - Pod spec.volumes.0.image
-  - 'Pod spec.volumes.1: {name: a, image'
-  - Pod resize spec.resources
-  - Pod status *status.nominatedNodeName
-  - 'Job update spec.suspend: true'
-  - status - => status.terminatingReplicas
-  - HorizontalPodAutoscaler *tolerance
-  - CSIDriver spec.nodeAllocatableUpdatePeriodSeconds
-  - CSIDriver spec.serviceAccountTokenInSecrets
-  - CSINode update - => spec.drivers.0.allocatable
-  - rules Service metadata.name
-  - Ingress spec.defaultBackend.service.name
-  - DeviceClass spec.extendedResourceName
-  - ResourceClaim spec.devices.
-  - ResourceSlice spec.devices
-  - ResourceSlice spec.sharedCounters
-  - ResourceSlice spec.perDeviceNodeSelection
-- reason: reworded validation errors
-  since: 36
-  patterns:
-  - HorizontalPodAutoscaler *causes.spec.maxReplicas
-  - RuntimeClass *causes.scheduling.tolerations
-  - RuntimeClass *causes.handler
-  - causes.* | "[Required] Required value; " | *RFC 1123 subdomain*Required value
-  - when pod `restartPolicy` is
-  - StorageClass update *are forbidden
-  - startTime cannot be removed
-  - a valid label key must*a qualified name must
-  - custom-resources {"ruled"*causes.spec.ruled
-  - custom-resources {"word":"abc"}*causes.spec.word
 
 # Deliberate differences
 - reason: we store CRDs as v1, upstream as v1beta1
   patterns: [customresourcedefinitions.storageVersionHash]
-- reason: we also warn about a flocker PersistentVolume
-  patterns: [PersistentVolume spec.flocker*.warnings]
 - reason: we serve metrics.k8s.io ourselves
-  patterns: [discovery /apis*metrics.k8s.io]
-- reason: we keep and validate fields that upstream drops because their feature gate is off
-  patterns:
-  - Pod spec.containers.0.lifecycle*stopSignal
-  - Pod spec.schedulingGroup
-  - Pod spec.securityContext.seLinuxChangePolicy
-  - Pod spec.volumes.*clusterTrustBundle
-  - Pod spec.volumes.*podCertificate
-  - Node spec.configSource
-  - Lease spec.strategy
-  - Lease spec.preferredHolder
-  - PersistentVolumeClaim spec.dataSourceRef.namespace
-  - StatefulSet spec.updateStrategy*maxUnavailable
-  - CSIDriver spec.preventPodSchedulingIfMissing
-  - CustomResourceDefinition *status*observedGeneration | * | absent
+  patterns: [discovery /apis*metrics.k8s.io, 'roles *system:aggregated-metrics-reader']
 - reason: we accept input that upstream rejects, because earlier oxikube releases did; an empty string gets the field's default
   patterns:
   - 'sweep *: "" | .code | 201 | 422'
   - 'StorageClass reclaimPolicy: ""'
-  - 'ConfigMap metadata.generation: -1'
   - requests {"deletionGracePeriodSeconds"
   - 'StorageClass allowedTopologies.0: {} | .code'
   - CustomResourceDefinition spec.conversion*spec.conversion.strategy
@@ -83,8 +18,8 @@
   - 'Pod spec.dnsConfig: {searches: [a_.b.'
   - rules Pod *.code | 20*must be between 0 and 2147483647
   - custom-resources {"count":2.0}
-- reason: we reject a negative maximumVolumeSize and a LimitRange without a name
-  patterns: [CSIStorageCapacity maximumVolumeSize, 'LimitRange metadata: {}']
+- reason: we reject a LimitRange without a name
+  patterns: ['LimitRange *metadata* | .code | 422 *name or generateName is required*| 201']
 - reason: a client's mistake gets a 4xx status, where upstream responds with 500
   patterns: ['Binding *.code | 422 * | 500', 'runtimeClassName*.code | 403 * | 500', '.code | 400 *declared merge key* | 500']
 - reason: upstream names an internal type, field or storage key, or none
@@ -99,8 +34,101 @@
   - 'StorageError: invalid object'
   - unknown conversion
   - 'Pod spec.shareProcessNamespace: true*causes.'
+- reason: the aggregated roles start with their rules; upstream leaves that to the controller manager, which does not run here
+  patterns:
+  - 'roles clusterroles | ./admin.rules.* | true | absent'
+  - 'roles clusterroles | ./edit.rules.* | true | absent'
+  - 'roles clusterroles | ./view.rules.* | true | absent'
+- reason: the metric tells whether a feature acts (see the feature gate reference), and AllAlpha and AllBeta are no features
+  patterns:
+  - 'gates /metrics | .AllAlpha |'
+  - 'gates /metrics | .AllBeta |'
+  - 'gates /metrics | .CSIMigrationPortworx |'
+  - 'gates /metrics | .WatchListClient |'
+- reason: as in earlier oxikube releases, an empty value gets the default
+  patterns:
+  - 'generated *spec.volumeMode: "" |'
+  - 'generated *.selectPolicy: "" |'
+  - 'generated *spec.completionMode: "" |'
+  - 'generated *.podReplacementPolicy: "" |'
+  - 'generated *.parameters.scope: "" |'
+  - 'generated *.fsGroupPolicy: "" |'
+  - 'generated *.conversion.strategy: "" |'
+  - 'generated *NetworkPolicy *.protocol: "" |'
+  - 'generated *EndpointSlice *.protocol: "" |'
+  - 'generated *PriorityClass *preemptionPolicy: "" |'
+  - 'generated *StorageClass *reclaimPolicy: "" |'
+  - 'generated *StorageClass *volumeBindingMode: "" |'
+  - 'generated *Autoscaler *.policies: [] |'
+  - 'generated *spec.conversion: {} |'
+  - 'generated *spec.healthCheckNodePort: -1 |'
+- reason: as in earlier oxikube releases, an update ignores deletion fields, and these parts of a CRD are accepted
+  patterns:
+  - 'generated *update metadata.deletion* | .code | 200 | 422'
+  - 'generated *.deprecationWarning: '
+  - 'generated *.$schema: * | .code | 201'
+  - 'generated *Of.0.x-kubernetes-validations'
+  - 'generated *.not.x-kubernetes-validations'
+  - 'generated *openAPIV3Schema.default: {} | .code | 201'
+  - 'generated *update spec.conversion.webhook.clientConfig.caBundle* | .code | 200'
+- reason: an empty list or map counts as absent; upstream refuses it in some fields that must not be set
+  patterns:
+  - 'generated *: [] | .code | 20* | 422 *Forbidden: * be set'
+  - 'generated *.dependencies: {} | .code | 201'
+  - 'generated v1/Pod *spec.overhead: {} | .code | 201'
+- reason: without StrictIPCIDRValidation we still refuse CIDRs and cluster IPs that programs read in different ways
+  patterns:
+  - 'generated *must not have leading 0s in IP or prefix'
+  - 'generated *must not have an IPv4-mapped'
+  - 'generated v1/Service *spec.clusterIP*010.0.0.1'
+  - 'generated v1/Service *spec.clusterIP*::ffff:'
+- reason: changed metadata is validated in full on every update; upstream skips generateName and finalizer names on some
+  patterns:
+  - 'generated * update metadata.generateName: * | .code | 422 {"metadata.generateName"* | 200'
+  - 'generated * status metadata.generateName: * | .code | 422 {"metadata.generateName"* | 200'
+  - 'generated * finalize metadata.generateName: * | .code | 422 {"metadata.generateName"* | 200'
+  - 'generated * metadata.finalizers: *neither a standard finalizer name* | 200'
+  - 'generated * metadata.finalizers: *neither a standard finalizer name* | absent'
+- reason: upstream's dry run skips the node port allocator, and keeps selfLink
+  patterns:
+  - 'generated v1/Service *odePort: * | *not in the valid range'
+  - 'generated v1/Service *.nodePort: *causes.spec.healthCheckNodePort | absent'
+  - 'generated *.body.metadata.selfLink | absent'
+- reason: upstream's faults are a 500 or no response to invalid input, a second volume source accepted, swapped paths, one empty term as a duplicate, no resize with claims
+  patterns:
+  - 'generated * | .code | 422 * | 500 '
+  - 'generated v1/PersistentVolume #1* spec.flexVolume'
+  - 'generated *lientConfig.service.name*causes.*lientConfig.service.name'
+  - 'generated *StorageClass *allowedTopologies* | .code | 20* | 422 *Duplicate value'
+  - 'generated *StorageClass *update allowedTopologies.0.* | .code | * | null'
+  - 'generated v1/Pod #4* resize *only cpu and memory resources are mutable'
+  - 'generated v1/Pod * resize *resources.claims*causes.spec |'
+- reason: a RuntimeClass's overhead is rounded like the pod's, with which it is compared
+  patterns:
+  - 'generated *.overhead.podFixed.cpu | "1m"'
 
 # Gaps
+- reason: our types cannot tell an absent required struct or time from an empty one
+  patterns:
+  - 'generated *scaleIO.secretRef | {} | absent'
+  - 'generated *lastTransitionTime | "0001-01-01T00:00:00Z" | absent'
+  - 'generated apps/v1/* spec.selector*causes.spec.template.metadata.labels'
+  - 'generated apps/v1/DaemonSet *causes.spec.selector | "Required value" | absent'
+- reason: the downward API lacks spec.host, an old alias of spec.nodeName
+  patterns:
+  - 'generated *fieldPath: "spec.host"'
+- reason: the JSON in the current-metrics annotation of autoscaling/v1 has another key order and no zero average
+  patterns:
+  - 'generated autoscaling/v1/*/current-metrics |'
+- reason: both refuse a generated case for the same field, and one names a further field
+  patterns:
+  - 'generated *Job *create metadata.name*causes.metadata.labels | * | absent'
+  - 'generated *Service *update spec.clusterIP*causes.spec.clusterIPs[0] | absent'
+  - 'generated *VolumeAttachment *update *causes.spec.attacher | * | absent'
+  - 'generated *VolumeAttachment *update *causes.spec.source.persistentVolumeName | * | absent'
+  - 'generated *EndpointSlice *update addressType*causes.endpoints[0].addresses* | absent'
+  - 'generated *causes.*.definitions[a].* | absent'
+  - 'generated *causes.*.adminAccess | absent'
 - reason: Go encodes an unset list or pointer as null; we omit it or send an empty list
   patterns:
   - '| absent | null'
@@ -124,11 +152,9 @@
   patterns:
   - DaemonSet *deprecated.daemonset.template.generation
   - DaemonSet *.f:metadata.f:annotations.. |
-  - CSIDriver *.metadata.generation
   - CustomResourceDefinition delete | .body.metadata.
   - CustomResourceDefinition *.f:status.f:conditions.. |
   - verbs * status | .body.metadata.managedFields.compareUpdatestatus
-  - ServiceCIDR status | .body.metadata.labels
   - FlowSchema *.managedFields.api-priority-and-fairness
   - FlowSchema *.managedFields.kube-apiserverUpdatestatus
   - Service *.f:spec.f:clusterIPs
@@ -163,15 +189,11 @@
   - CustomResourceDefinition *causes.status.storedVersions
   - CustomResourceDefinition *causes.*expected [ or .
   - CustomResourceDefinition *causes.*.default |
-  - CustomResourceDefinition update *causes.metadata.name
   - DaemonSet *causes.spec.selector |
   - 'sweep apps/v1/* spec.selector: {} | .body.details.causes.'
   - 'rules * spec.selector: {} | .body.details.causes.'
   - Endpoints *causes.*must be a valid IP address;
-  - Event reportingController*causes.reporting
-  - HorizontalPodAutoscaler *causes.*scaling to zero
   - IPAddress *causes.spec.parentRef
-  - Job update | .body.details.causes.spec.template.metadata.labels
   - Namespace *causes.spec.finalizers
   - NetworkPolicy *causes.*.endPort
   - PersistentVolume *causes.spec.capacity[
@@ -179,12 +201,9 @@
   - PersistentVolumeClaim *causes.spec.dataSource* | absent
   - PersistentVolumeClaim *causes.*must match dataSourceRef
   - Pod *causes.spec.dnsConfig.searches
-  - Pod *causes.spec.resources.claims[0]
-  - Pod *causes.spec.resources.requests[ephemeral-storage]
   - Pod *causes.spec.topologySpreadConstraints[0].matchLabelKeys[0]
   - sweep v1/Pod *causes.spec.ephemeralContainers[0]
   - PriorityClass *causes.preemptionPolicy
-  - ReplicationController *causes.spec.template
   - ResourceClaim status *causes.*must be an allocated device
   - Service *causes.*is not in the valid range
   - WebhookConfiguration *causes.*service.path
@@ -194,3 +213,29 @@
   - custom-resources {"word":"A"} | .body.details.causes.
   - custom-resources {"choice":1} | .body.details.causes.
   - custom-resources {"set":["a","a","a"]} | .body.details.causes.
+
+- reason: /version describes this build, and the first patch release of the version that it serves
+  patterns: [openapi /version | .body.git, openapi /version | .body.go, openapi /version | .body.buildDate, openapi /version | .body.compiler]
+- reason: OpenAPI describes the built-in resource metrics API
+  patterns: [openapi *io.k8s.metrics.*| true | false, openapi *metrics.k8s.io]
+- reason: OpenAPI omits the deprecated /watch/ paths, and discovery and other endpoints that are not resources. They are served
+  patterns:
+  - openapi * path */watch/*|  | false | true
+  - openapi * path */ |  | false | true
+  - openapi v3 document without resources
+  - openapi v2 schema io.k8s.apimachinery.*|  | false | true
+- reason: OpenAPI v3 does not list Go's zero values as defaults
+  patterns: ['openapi v3*.default | absent | {}', 'openapi v3*.default | absent | ""', openapi v3*.default | absent | 0, openapi v3*.default | absent | false]
+- reason: An OpenAPI document names the kinds of its own group versions only, and always has the common meta types
+  patterns:
+  - openapi *.DeleteOptions | .x-kubernetes-group-version-kind
+  - openapi *.WatchEvent | .x-kubernetes-group-version-kind
+  - openapi v3/apis/apps/v1 *.PersistentVolumeClaim | .x-kubernetes-group-version-kind
+  - openapi v3/apis/auth* schema io.k8s.apimachinery.*|  | true | false
+- reason: OpenAPI omits union markers, list types on fields that are not lists, and media types that a log never has
+  patterns:
+  - openapi *.x-kubernetes-unions | absent
+  - openapi *.request.x-kubernetes-list-type | absent
+  - openapi *.certificate.x-kubernetes-list-type | absent
+  - openapi *.details.x-kubernetes-list-type | absent
+  - openapi */log | .get.*application/* | absent

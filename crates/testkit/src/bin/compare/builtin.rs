@@ -27,20 +27,25 @@ pub struct Resource {
     root: String,
     collection: String,
     pub fixture: Value,
-    is_stored: bool,
+    pub is_stored: bool,
 }
 
 impl Resource {
+    pub fn schema<'a>(&self, definitions: &'a Value) -> Option<&'a Value> {
+        let is_kind = |id: &Value| ["group", "version", "kind"].map(|key| text(&id[key])).join("/").trim_start_matches('/') == self.name;
+        definitions.as_object()?.values().find(|schema| items(&schema["x-kubernetes-group-version-kind"]).iter().any(is_kind))
+    }
+
     pub fn dry_run(&self, server: &Server, object: &Value) -> Result<Value> {
         server.send("POST", &format!("{}?dryRun=All", self.collection), &[], object)
     }
 
-    fn path(&self, object: &Value) -> String {
+    pub fn path(&self, object: &Value) -> String {
         format!("{}/{}", self.collection, text(&object["metadata"]["name"]))
     }
 
     /// Waits for the status that the server's own controllers give some kinds.
-    fn create(&self, server: &Server, object: &Value) -> Result<Value> {
+    pub fn create(&self, server: &Server, object: &Value) -> Result<Value> {
         let created = server.send("POST", &self.collection, &[], object)?;
         let is_final = |condition: &Value| condition["type"] == "Dangling" || condition["reason"] == "InitialNamesAccepted";
         if created["code"] == 201 && matches!(text(&object["kind"]), "CustomResourceDefinition" | "FlowSchema") {
@@ -53,7 +58,7 @@ impl Resource {
     }
 
     /// No controller runs that would remove finalizers.
-    fn remove(&self, server: &Server, path: &str) -> Result<()> {
+    pub fn remove(&self, server: &Server, path: &str) -> Result<()> {
         server.send("DELETE", &format!("{path}?gracePeriodSeconds=0"), &[], &Value::Null)?;
         server.send("PATCH", path, &[MERGE_PATCH], &json!({"metadata": {"finalizers": null}}))?;
         if self.name == "v1/Namespace" {
@@ -151,7 +156,8 @@ pub fn verbs(comparison: &mut Comparison, resource: &Resource) -> Result<()> {
 pub fn rules(comparison: &mut Comparison, resources: &[Resource]) -> Result<()> {
     for line in files(Path::new(RULES))?.iter().flat_map(|(_, source)| source.lines()) {
         let columns: Vec<&str> = line.split(" | ").collect();
-        let subject = columns[0].trim_end_matches(" warns");
+        // A line that names a release or gates is valid input for any server.
+        let subject = columns[0].rsplit("] ").next().unwrap_or_default().trim_end_matches(" warns");
         let (kind, write) = subject.split_once(' ').unwrap_or((subject, "create"));
         let Some(resource) = resources.iter().find(|resource| format!("/{}", resource.name).ends_with(&format!("/{kind}"))) else {
             continue;

@@ -1,9 +1,14 @@
 //! `make compare`: sends the same requests to our API server and to upstream's, and fails on any difference that `differences.yaml` does not explain.
 
+mod bootstrap;
 mod builtin;
 #[path = "../../../../kinds/src/rows/tests/fixtures.rs"]
 mod fixtures;
+mod generated;
+mod mutations;
 mod normalize;
+mod openapi;
+mod recording;
 mod report;
 mod scenarios;
 mod servers;
@@ -31,10 +36,15 @@ struct Arguments {
     /// The directory with differences.yaml and scenarios/
     #[arg(long, default_value = "crates/testkit/compare")]
     data: PathBuf,
-    /// Also print explained differences
+    /// Print every difference, explained or not, instead of one example of each cause
     #[arg(long)]
     verbose: bool,
-    /// Run only these: discovery, verbs, rules, sweep, or the name of a scenario
+    /// Feature gates for both servers
+    #[arg(long, default_value = "AllAlpha=false")]
+    feature_gates: String,
+    #[command(flatten)]
+    generated: generated::Options,
+    /// Run only these: discovery, openapi, gates, roles, sweep, verbs, rules, generated, or the name of a scenario
     sections: Vec<String>,
 }
 
@@ -63,11 +73,11 @@ fn main() -> Result<()> {
 
 fn compare(host: &TestHost, arguments: &Arguments) -> Result<()> {
     println!("Starting both API servers");
-    let (ours, upstream) = servers::start(host, &arguments.binary, &arguments.upstream)?;
+    let (ours, upstream) = servers::start(host, &arguments.binary, &arguments.upstream, &arguments.feature_gates)?;
     let version = upstream.get("/version")?["body"].take();
     println!("Upstream is {}", version["gitVersion"]);
-    let minor = text(&version["minor"]).trim_end_matches('+').parse().context("upstream's minor version")?;
-    let report = Report::new(&arguments.data.join("differences.yaml"), minor, arguments.verbose)?;
+
+    let report = Report::new(&arguments.data.join("differences.yaml"), arguments.verbose)?;
     let mut comparison = Comparison { ours, upstream, report };
     let resources = builtin::resources(&comparison)?;
     let mut section = |name: &str, run: &dyn Fn(&mut Comparison) -> Result<()>| {
@@ -78,12 +88,17 @@ fn compare(host: &TestHost, arguments: &Arguments) -> Result<()> {
         run(&mut comparison)
     };
     section("discovery", &|comparison| builtin::discovery(comparison, &resources))?;
+    section("openapi", &openapi::run)?;
+    section("gates", &bootstrap::gates)?;
+    section("roles", &bootstrap::roles)?;
     section("sweep", &|comparison| sweep::run(comparison, &resources))?;
     section("verbs", &|comparison| resources.iter().try_for_each(|resource| builtin::verbs(comparison, resource)))?;
     for (name, source) in files(&arguments.data.join("scenarios"))? {
         section(&name, &|comparison| scenarios::run(comparison, &name, &source))?;
     }
     section("rules", &|comparison| builtin::rules(comparison, &resources))?;
+    let setup = format!("{} {}", version["gitVersion"], arguments.feature_gates);
+    section("generated", &|comparison| generated::run(comparison, &resources, &arguments.data, &setup, &arguments.generated))?;
     comparison.report.finish()
 }
 

@@ -1,6 +1,6 @@
 //! Finds the fields in which two responses differ, and matches them with the explanations in `differences.yaml`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -11,8 +11,7 @@ use serde_json::Value;
 #[serde(deny_unknown_fields)]
 struct Explanation {
     reason: String,
-    /// Upstream behaves as we do from this minor version on.
-    since: Option<u32>,
+
     /// Each is searched in `CASE | FIELD | OURS | UPSTREAM`; `*` matches any text.
     patterns: Vec<String>,
     #[serde(skip)]
@@ -23,20 +22,23 @@ struct Explanation {
 pub struct Report {
     explanations: Vec<Explanation>,
     verbose: bool,
+    /// For each cause of unexplained differences: how many, and the first.
+    causes: BTreeMap<String, (usize, String)>,
     equal: usize,
     explained: usize,
     unexplained: usize,
 }
 
 impl Report {
-    pub fn new(path: &Path, upstream_minor: u32, verbose: bool) -> Result<Self> {
+    pub fn new(path: &Path, verbose: bool) -> Result<Self> {
         let read = || anyhow::Ok(serde_json::from_value(yaml::value(&std::fs::read_to_string(path)?)?)?);
-        let mut explanations: Vec<Explanation> = read().with_context(|| path.display().to_string())?;
-        explanations.retain(|explanation| explanation.since.is_none_or(|since| upstream_minor < since));
+        let explanations: Vec<Explanation> = read().with_context(|| path.display().to_string())?;
+
         Ok(Self { explanations, verbose, ..Self::default() })
     }
 
-    pub fn add(&mut self, case: &str, ours: &Value, upstream: &Value) {
+    /// Returns whether the responses are equal or their differences explained.
+    pub fn add(&mut self, case: &str, ours: &Value, upstream: &Value) -> bool {
         let mut differences = Vec::new();
         if ours["code"] == upstream["code"] {
             diff("", Some(ours), Some(upstream), &mut differences);
@@ -49,11 +51,15 @@ impl Report {
             (_, 0) => self.explained += 1,
             _ => self.unexplained += 1,
         }
+        unexplained == 0
     }
 
     fn explain(&mut self, line: &str) -> bool {
         let Some(found) = self.explanations.iter_mut().find(|known| known.patterns.iter().any(|pattern| matches(pattern, line))) else {
-            println!("DIFFERENT {line}");
+            if self.verbose {
+                println!("DIFFERENT {line}");
+            }
+            self.causes.entry(cause(line)).or_insert_with(|| (0, line.to_owned())).0 += 1;
             return false;
         };
         found.matched += 1;
@@ -64,15 +70,27 @@ impl Report {
     }
 
     pub fn finish(&self) -> Result<()> {
+        for (count, example) in self.causes.values().filter(|_| !self.verbose) {
+            println!("DIFFERENT ({count} alike) {example}");
+        }
         println!("\nFields  Explanation");
-        for Explanation { reason, since, matched, .. } in &self.explanations {
-            println!("{matched:6}  {}{reason}", since.map(|minor| format!("Changed by v1.{minor}: ")).unwrap_or_default());
+        for Explanation { reason, matched, .. } in &self.explanations {
+            println!("{matched:6}  {reason}");
         }
         println!("\nResponses: {} equal, {} with explained differences, {} unexplained", self.equal, self.explained, self.unexplained);
         ensure!(self.unexplained == 0, "fix each DIFFERENT line (CASE | FIELD | OURS | UPSTREAM), or explain it in differences.yaml");
         ensure!(self.equal + self.explained > 0, "no section has that name");
         Ok(())
     }
+}
+
+/// The section, the kind and the field that differs; for a different verdict, also the first field that either server blames.
+fn cause(line: &str) -> String {
+    let mut columns = line.split(" | ");
+    let subject = columns.next().unwrap_or_default().split(' ').take(2);
+    let field = columns.next().unwrap_or_default();
+    let verdicts = columns.filter(|_| field == ".code").filter_map(|verdict| verdict.split(':').next());
+    subject.chain([field]).chain(verdicts).collect::<Vec<_>>().join(" ")
 }
 
 fn matches(pattern: &str, line: &str) -> bool {

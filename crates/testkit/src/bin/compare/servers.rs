@@ -23,8 +23,8 @@ pub struct Server {
     port: u16,
 }
 
-/// Ours and upstream's, once both are ready.
-pub fn start(host: &TestHost, ours: &Path, upstream: &Path) -> Result<(Server, Server)> {
+/// Ours and upstream's, once both are ready. Ours serves upstream's release.
+pub fn start(host: &TestHost, ours: &Path, upstream: &Path, gates: &str) -> Result<(Server, Server)> {
     let spawn = |name: &str, program: &Path, arguments: &str| -> Result<()> {
         let program = program.canonicalize().with_context(|| program.display().to_string())?;
         let log = File::create(host.path(&format!("{name}.log")))?;
@@ -41,12 +41,14 @@ pub fn start(host: &TestHost, ours: &Path, upstream: &Path) -> Result<(Server, S
             "{command}--etcd-servers={ETCD} --etcd-prefix=/{name} --secure-port={port} --cert-dir=DIR/{name} --token-auth-file=DIR/tokens.csv \
              --authorization-mode=Node,RBAC --service-account-key-file=DIR/sa.key --service-account-signing-key-file=DIR/sa.key \
              --service-account-issuer=https://kubernetes.default.svc --service-cluster-ip-range=10.96.0.0/16 --allow-privileged=true \
-             --disable-admission-plugins={DISABLED_ADMISSION}"
+             --disable-admission-plugins={DISABLED_ADMISSION} --feature-gates={gates}"
         );
         spawn(name, program, &flags)?;
         Server::ready(port).with_context(|| fs::read_to_string(host.path(&format!("{name}.log"))).unwrap_or_default())
     };
-    Ok((serve("oxikube", ours, "kube-apiserver ", 6443)?, serve("upstream", upstream, "", 7443)?))
+    let upstream = serve("upstream", upstream, "", 7443)?;
+    let command = format!("kube-apiserver --emulated-version=1.{} ", upstream.minor()?);
+    Ok((serve("oxikube", ours, &command, 6443)?, upstream))
 }
 
 impl Server {
@@ -57,6 +59,10 @@ impl Server {
         server.wait_for("/readyz", 200)?;
         server.wait_for("/api/v1/namespaces/default/services/kubernetes", 200)?;
         Ok(server)
+    }
+
+    pub fn minor(&self) -> Result<u32> {
+        crate::text(&self.get("/version")?["body"]["minor"]).trim_end_matches('+').parse().context("the minor version")
     }
 
     pub fn wait_for(&self, path: &str, code: u16) -> Result<Value> {

@@ -20,10 +20,7 @@ pub fn run(comparison: &mut Comparison, resources: &[Resource]) -> Result<()> {
     let definitions = &document["body"]["definitions"];
     let mut walk = Walk { definitions, visited: HashSet::new(), changes: Vec::new() };
     for resource in resources.iter().filter(|resource| resource.name != "v1/Binding") {
-        let is_kind =
-            |id: &Value| ["group", "version", "kind"].map(|key| text(&id[key])).join("/").trim_start_matches('/') == resource.name;
-        let mut schemas = definitions.as_object().into_iter().flat_map(|all| all.values());
-        if let Some(schema) = schemas.find(|schema| items(&schema["x-kubernetes-group-version-kind"]).iter().any(is_kind)) {
+        if let Some(schema) = resource.schema(definitions) {
             walk.properties("", schema);
         }
         for (path, value) in walk.changes.drain(..) {
