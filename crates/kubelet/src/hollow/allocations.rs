@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use api::core::v1::{NodeStatus, Pod};
 
-use super::POD_ADDRESSES;
+use super::addresses;
 use crate::admission::{Shortage, free_ports, host_ports};
 use crate::pod::resources::{millis, pod_request_milli};
 use crate::pod::status::Verdict;
@@ -69,8 +69,7 @@ impl Allocations {
                 return Err(Shortage { name: RESOURCES[index].into(), wanted, used, capacity }.verdict());
             }
         }
-        let (taken, nth) =
-            (others().map(|held| held.address).collect::<BTreeSet<_>>(), |last| Ipv4Addr::from(POD_ADDRESSES + (node << 8) + last));
+        let (taken, nth) = (others().map(|held| held.address).collect::<BTreeSet<_>>(), |last| addresses::of_pod(node, last));
         // Only an adopted node can take more pods than it has addresses.
         let address = self.address(id).into_iter().chain((1..255).map(nth)).find(|address| !taken.contains(address)).unwrap_or(nth(254));
         self.insert(id, pod, address);

@@ -1,14 +1,14 @@
 //! The nodes that one process simulates. A node's number is never given to another name.
 
-use std::net::Ipv4Addr;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use api::core::v1::Node;
 use base::hash::HashMap;
 use parking_lot::{Mutex, RwLock};
 
+use super::addresses::{self, subnet_of};
 use super::allocations::Allocations;
-use super::{MAX_NODES, NODE_ADDRESSES};
 
 pub struct Member {
     pub number: u32,
@@ -17,6 +17,20 @@ pub struct Member {
     pub name: String,
     pub address: String,
     pub allocations: Mutex<Allocations>,
+    /// With the node's own credentials.
+    pub client: OnceLock<client::Client>,
+    is_unreachable: AtomicBool,
+}
+
+impl Member {
+    /// Such a node writes nothing.
+    pub fn is_unreachable(&self) -> bool {
+        self.is_unreachable.load(Ordering::Relaxed)
+    }
+
+    pub fn set_unreachable(&self, is_unreachable: bool) {
+        self.is_unreachable.store(is_unreachable, Ordering::Relaxed);
+    }
 }
 
 pub struct Members(RwLock<Index>);
@@ -33,11 +47,6 @@ fn internal_ip(node: &Node) -> Option<&str> {
     addresses.find(|address| address.type_ == "InternalIP").map(|found| found.address.as_str())
 }
 
-/// A node of an earlier process keeps its subnet, where its pods have their addresses.
-fn subnet_of(address: &str) -> Option<u32> {
-    address.parse::<Ipv4Addr>().ok()?.to_bits().checked_sub(NODE_ADDRESSES + 1).filter(|subnet| *subnet < MAX_NODES)
-}
-
 impl Members {
     /// Has no members yet, but reserves the subnets of `existing`.
     pub fn new(existing: &[Node]) -> Self {
@@ -48,10 +57,12 @@ impl Members {
     pub fn add(&self, name: String, address: Option<&str>) -> Arc<Member> {
         let mut index = self.0.write();
         let number = index.by_number.len() as u32;
+        // A node of an earlier process keeps its subnet, where its pods have their addresses.
         let subnet = address.and_then(subnet_of).unwrap_or(index.next_subnet);
         index.next_subnet = index.next_subnet.max(subnet + 1);
-        let address = address.map_or_else(|| Ipv4Addr::from(NODE_ADDRESSES + subnet + 1).to_string(), str::to_owned);
-        let member = Arc::new(Member { number, subnet, name: name.clone(), address, allocations: Mutex::default() });
+        let address = address.map_or_else(|| addresses::of_node(subnet).to_string(), str::to_owned);
+        let (allocations, client, is_unreachable) = Default::default();
+        let member = Arc::new(Member { number, subnet, name: name.clone(), address, allocations, client, is_unreachable });
         index.by_number.push(member.clone());
         index.by_name.insert(name, member.clone());
         member

@@ -1,9 +1,11 @@
 //! Simulated nodes for tests of scale: thousands in one process, whose pods go through the kubelet's own plans and statuses over a runtime that is not
 //! there. `pod` is one look at a pod, `pods` follows all of them, `nodes` registers the nodes and keeps their leases. The API remembers everything.
 
+mod addresses;
 mod allocations;
 mod behavior;
 mod blockers;
+mod connections;
 mod heard;
 mod members;
 mod node_status;
@@ -15,7 +17,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::core::v1::{Node, NodeSystemInfo, Taint};
+use api::features::Features;
+use api::release::Release;
 use client::{Client, Recorder, ResourceExt};
+
+pub use connections::Connections;
 
 use crate::node::info;
 use crate::options::{self, ConfigError};
@@ -23,11 +29,7 @@ use crate::runtime::cri::RuntimeVersion;
 
 /// Label of every hollow node; its value is the prefix of the names.
 pub const LABEL: &str = "hollow.oxikube.io/group";
-/// More would not have 254 addresses each in the pods' range.
-pub const MAX_NODES: u32 = 16_384;
-/// Ranges that no machine on the internet has (RFC 2544, RFC 6598).
-const NODE_ADDRESSES: u32 = u32::from_be_bytes([198, 19, 0, 0]);
-const POD_ADDRESSES: u32 = u32::from_be_bytes([100, 64, 0, 0]);
+pub const MAX_NODES: u32 = 100_000;
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct Options {
@@ -58,6 +60,12 @@ pub struct Options {
     /// Node taints: key=value:effect,...
     #[arg(long, value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
+    /// The Kubernetes version of the nodes
+    #[arg(long, value_parser = Release::emulated, default_value_t)]
+    pub emulated_version: Release,
+    /// How the nodes connect to the API server. Except with `shared`, each has its own certificate and a real node's watches
+    #[arg(long, value_enum, default_value_t)]
+    pub connections: Connections,
 }
 
 fn quantity(text: &str) -> Result<String, String> {
@@ -111,6 +119,7 @@ enum Scope {
 /// What all hollow nodes have in common.
 struct Fleet {
     options: Options,
+    features: Features,
     scope: Scope,
     /// The generated nodes come first.
     members: members::Members,
@@ -132,9 +141,16 @@ impl Fleet {
         }
         let labels = options::labels(&options.node_labels)?;
         let taints = options::taints(&options.register_with_taints)?;
-        let system_info = info::system_info(&RuntimeVersion { name: "hollow".into(), version: env!("CARGO_PKG_VERSION").into() });
+        let features = Features::of(options.emulated_version);
+        let system_info =
+            info::system_info(&RuntimeVersion { name: "hollow".into(), version: env!("CARGO_PKG_VERSION").into() }, &features);
         let recorder = Recorder::new(client.clone(), "kubelet", "");
-        Ok(Arc::new(Self { options, scope, members, labels, taints, client, recorder, system_info }))
+        Ok(Arc::new(Self { options, features, scope, members, labels, taints, client, recorder, system_info }))
+    }
+
+    /// The node's own client, once it has one.
+    fn client_of<'a>(&'a self, member: &'a members::Member) -> &'a Client {
+        member.client.get().unwrap_or(&self.client)
     }
 
     fn start(self: &Arc<Self>, tasks: &base::Tasks) {
@@ -147,6 +163,16 @@ impl Fleet {
 /// Starts the nodes; they go on until `tasks` stops. They stay in the API then, and a later call goes on with them.
 pub fn start(options: Options, client: Client, tasks: &base::Tasks) -> Result<(), ConfigError> {
     Fleet::new(options, Scope::Group, &[], client).map(|fleet| fleet.start(tasks))
+}
+
+/// Like [`start`], for a server that `config` reaches over the network. Only this honours `Options::connections`.
+pub fn start_remote(options: Options, config: kube::Config, client: Client, tasks: &base::Tasks) -> Result<(), ConfigError> {
+    let fleet = Fleet::new(options, Scope::Group, &[], client)?;
+    fleet.start(tasks);
+    if fleet.options.connections != Connections::Shared {
+        tasks.spawn("hollow-connections", connections::connect_all(fleet, config, tasks.clone()));
+    }
+    Ok(())
 }
 
 /// Like [`start`], and also acts as the kubelet of the `existing` nodes and of any with kwok's annotation. They keep their labels, capacity and pods.

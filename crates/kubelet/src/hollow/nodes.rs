@@ -17,13 +17,15 @@ use serde_json::Value;
 use super::members::Member;
 use super::node_status::{self, Resources};
 use super::pods::Pods;
-use super::{Fleet, LABEL, POD_ADDRESSES, Scope};
+use super::{Fleet, LABEL, Scope, addresses};
 use crate::eviction::thresholds::Pressure;
 use crate::node::{lease, status};
 use crate::objects::{api_text, has_reason};
 
 /// kwok manages the Nodes on which this annotation is `fake`.
 const KWOK_ANNOTATION: &str = "kwok.x-k8s.io/node";
+/// While it is `true`, the node acts as if it had lost power.
+const UNREACHABLE_ANNOTATION: &str = "hollow.oxikube.io/unreachable";
 const EPHEMERAL_STORAGE: &str = "100Gi";
 const WORKERS: usize = 16;
 /// Upstream's defaults: a lease holds for so many seconds and is renewed at a quarter of that.
@@ -110,6 +112,7 @@ impl Nodes {
             None if is_fake && self.fleet.scope == Scope::Cluster => (self.fleet.members.adopt(node), true),
             None => return,
         };
+        member.set_unreachable(node.annotations().get(UNREACHABLE_ANNOTATION).is_some_and(|value| value == "true"));
         member.allocations.lock().set_status(node.status.as_ref());
         self.entry(member.number, |entry| {
             entry.uid.clone_from(&node.metadata.uid);
@@ -128,8 +131,8 @@ impl Nodes {
         while let Some(number) = self.queue.get().await {
             let done = match self.entry(number, |entry| entry.known.clone()) {
                 Known::Absent if number < self.fleet.options.nodes => self.register(number).await,
-                Known::Stale(patch) => self.report(number, patch).await,
-                Known::Absent | Known::Current => Ok(()),
+                Known::Stale(patch) if !self.fleet.members.get(number).is_unreachable() => self.report(number, patch).await,
+                _ => Ok(()),
             };
             match done {
                 Ok(()) => self.queue.forget(&number),
@@ -169,26 +172,29 @@ impl Nodes {
 
     async fn renew_leases(self: Arc<Self>) {
         loop {
-            let groups = self.fleet.members.count().clamp(1, GROUPS);
-            for group in 0..groups {
-                let pause = tokio::time::sleep(LEASE_PERIOD / groups);
-                let due = (group..self.fleet.members.count()).step_by(groups as usize);
-                futures::stream::iter(due).for_each_concurrent(WORKERS, |number| self.renew_lease(number)).await;
-                pause.await;
-            }
+            let (count, started) = (self.fleet.members.count(), base::clock::monotonic());
+            let groups = count.clamp(1, GROUPS);
+            // Real nodes do not wait for each other, so a late group does not postpone the next.
+            let due = futures::stream::iter(0..groups).then(|group| async move {
+                tokio::time::sleep_until(started + LEASE_PERIOD / groups * group).await;
+                futures::stream::iter((group..count).step_by(groups as usize))
+            });
+            due.flatten().for_each_concurrent(WORKERS.max((count / groups) as usize), |number| self.renew_lease(number)).await;
+            tokio::time::sleep_until(started + LEASE_PERIOD).await;
         }
     }
 
     async fn renew_lease(&self, number: u32) {
         let (held, uid) = self.entry(number, |entry| (entry.lease.take(), entry.uid.clone()));
         // The lease belongs to the node object, which has to be there first.
-        if uid.is_some() {
+        if uid.is_some() && !self.fleet.members.get(number).is_unreachable() {
             self.write_lease(number, uid, held).await;
         }
     }
 
     async fn write_lease(&self, number: u32, uid: Option<String>, held: Option<Lease>) {
-        match lease::renew(&self.fleet.client, &self.fleet.name(number), LEASE_SECONDS, uid, held).await {
+        let member = self.fleet.members.get(number);
+        match lease::renew(self.fleet.client_of(&member), &member.name, LEASE_SECONDS, uid, held).await {
             Ok(lease) => self.entry(number, |entry| entry.lease = Some(lease)),
             Err(error) => tracing::debug!(node = self.fleet.name(number), error = api_text(&error), "cannot renew a lease"),
         }
@@ -215,7 +221,7 @@ impl Fleet {
         all.extend(self.labels.clone());
         let taints = Some(self.taints.clone()).filter(|taints| !taints.is_empty());
         // Its own range, so that real nodes keep the cluster's.
-        let range = Some(format!("{}/24", std::net::Ipv4Addr::from(POD_ADDRESSES + (self.members.get(number).subnet << 8))));
+        let range = Some(format!("{}/24", addresses::of_pod(self.members.get(number).subnet, 0)));
         let spec = NodeSpec { taints, pod_cidrs: range.clone().map(|range| vec![range]), pod_cidr: range, ..NodeSpec::default() };
         let mut node = Node { spec: Some(spec), status: Some(self.status(&self.members.get(number))), ..Node::default() };
         node.metadata.labels = Some(all);
@@ -242,7 +248,7 @@ impl Fleet {
             addresses: Some(vec![address("InternalIP", member.address.clone()), address("Hostname", member.name.clone())]),
             conditions: Some(status::conditions(&[], Pressure::default(), &[], &crate::pod::api_now())),
             node_info: Some(system_info),
-            declared_features: Some(api::features::DECLARED.map(String::from).into()),
+            declared_features: api::declared_features::declared(&self.features),
             ..NodeStatus::default()
         }
     }

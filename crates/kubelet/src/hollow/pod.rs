@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use api::core::v1::{Container, ContainerState, ContainerStatus, Pod, PodStatus};
+use api::features::Features;
 use client::EventType;
 use jiff::Timestamp;
 
@@ -16,7 +17,7 @@ use crate::pod::resize::Resize;
 use crate::pod::restart::{INITIAL_BACKOFF, MAX_BACKOFF};
 use crate::pod::status::{NodeView, Verdict, generate};
 use crate::pod::{Slot, api_status, api_time, container_at, container_in, is_sidecar, is_terminal_phase, slots, spec, uid};
-use crate::pod::{described, rounds, worker};
+use crate::pod::{described, gated, rounds, worker};
 use crate::probes::Results;
 use crate::runtime::labels::container_hash;
 use crate::runtime::{ContainerRecord, RuntimePod, SandboxRecord, State};
@@ -72,7 +73,7 @@ struct Machine<'a> {
 }
 
 /// `None`: the pod is over, and its status stays as it is. Nothing of a pod that is being deleted runs any more after this.
-pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, blockers: &Blockers, now: Timestamp) -> Option<Look> {
+pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, blockers: &Blockers, features: &Features, now: Timestamp) -> Option<Look> {
     let deleted = pod.metadata.deletion_timestamp.is_some();
     if !deleted && is_terminal_phase(api_status(pod).phase.as_deref()) {
         return None;
@@ -96,15 +97,17 @@ pub fn look(pod: &Pod, node_ip: &str, pod_ip: &str, blockers: &Blockers, now: Ti
         machine.stop();
         status = machine.status(None, &view, true);
     }
+    gated::status(&mut status, &machine.runtime, features);
     let again = [machine.again, left].into_iter().flatten().min().filter(|_| !is_terminal_phase(status.phase.as_deref()));
     Some(Look { status, events: machine.events, again: again.map(|delay| delay.min(MAX_DELAY)) })
 }
 
 /// The final status of a pod that its node does not admit.
-pub(super) fn reject(pod: &Pod, verdict: &Verdict, node_ip: &str, now: Timestamp) -> Look {
+pub(super) fn reject(pod: &Pod, verdict: &Verdict, node_ip: &str, features: &Features, now: Timestamp) -> Look {
     let blockers = Blockers::default();
     let machine = Machine::new(pod, &blockers, now);
-    let status = machine.status(Some(verdict), &NodeView { host_ips: &[node_ip.to_owned()], now: api_time(now) }, true);
+    let mut status = machine.status(Some(verdict), &NodeView { host_ips: &[node_ip.to_owned()], now: api_time(now) }, true);
+    gated::status(&mut status, &machine.runtime, features);
     Look { status, events: Vec::new(), again: None }
 }
 

@@ -24,6 +24,7 @@ use crate::status_manager::{delete, same, status_patch};
 
 /// Thousands of kubelets would write at once: with few the server would sync its log for few writes at a time.
 const WORKERS: usize = 128;
+const RECHECK_UNREACHABLE: Duration = Duration::from_secs(10);
 
 /// How far a pod has been dealt with.
 #[derive(Clone, Copy)]
@@ -177,10 +178,10 @@ impl Pods {
             allocations.release(id);
         }
         drop(allocations);
-        let (node_ip, now) = (&node.address, base::clock::now());
+        let (node_ip, features, now) = (&node.address, &self.fleet.features, base::clock::now());
         match address {
-            Ok(address) => look(pod, node_ip, &address.map(|address| address.to_string()).unwrap_or_default(), blockers, now),
-            Err(verdict) => Some(reject(pod, &verdict, node_ip, now)),
+            Ok(address) => look(pod, node_ip, &address.map(|address| address.to_string()).unwrap_or_default(), blockers, features, now),
+            Err(verdict) => Some(reject(pod, &verdict, node_ip, features, now)),
         }
     }
 
@@ -209,6 +210,10 @@ impl Pods {
         // The watch often brings a write of ours before its answer does.
         let node = self.fleet.members.named(&heard.node).filter(|_| !self.done(heard).is_some_and(|done| done.rests));
         let settled = match &node {
+            Some(node) if node.is_unreachable() => {
+                self.queue.add_after(heard.uid().to_owned(), RECHECK_UNREACHABLE);
+                return Ok(());
+            }
             Some(node) => self.carry_on(node, heard).await?,
             None => None,
         };
@@ -242,7 +247,7 @@ impl Pods {
         let mut found = self.admit_and_look(node, heard, &pod, &Blockers::default());
         // As on a real node, a running container does not notice that its Secret is deleted.
         if found.as_ref().is_some_and(Look::starts_container) {
-            let blockers = Blockers::find(&self.fleet.client, &pod).await;
+            let blockers = Blockers::find(self.fleet.client_of(node), &pod).await;
             if !blockers.is_empty() {
                 found = self.admit_and_look(node, heard, &pod, &blockers);
             }
@@ -253,7 +258,7 @@ impl Pods {
             self.record(&pod, look.events.into_iter().filter(|event| event.reason == FAILED_MOUNT).collect());
         }
         if let Some(look) = found {
-            let Some(written) = self.write(&pod, &look).await? else { return Ok(None) };
+            let Some(written) = self.write(node, &pod, &look).await? else { return Ok(None) };
             self.record(&pod, look.events);
             (pod.status, pod.metadata.resource_version) = (Some(look.status), Some(written.to_string()));
             if let Some((_, newest)) = &mut again {
@@ -261,7 +266,7 @@ impl Pods {
             }
         }
         if pod.metadata.deletion_timestamp.is_some() {
-            delete(&self.fleet.client, &pod).await?;
+            delete(self.fleet.client_of(node), &pod).await?;
         }
         Ok(Some(Settled { revision: revision_of(&pod.metadata), again }))
     }
@@ -275,8 +280,8 @@ impl Pods {
     }
 
     /// Gives the pod's revision, unless it is gone or has changed.
-    async fn write(&self, pod: &Pod, look: &Look) -> Result<Option<u64>, kube::Error> {
-        let api: Api<Pod> = Api::namespaced(self.fleet.client.clone(), namespace(pod));
+    async fn write(&self, node: &Member, pod: &Pod, look: &Look) -> Result<Option<u64>, kube::Error> {
+        let api: Api<Pod> = Api::namespaced(self.fleet.client_of(node).clone(), namespace(pod));
         // What comes back by the watch is not looked at, so it must not carry what somebody else did meanwhile.
         let unchanged = ("resourceVersion", pod.metadata.resource_version.as_deref().unwrap_or_default());
         let patch = status_patch(pod.status.as_ref(), &look.status, unchanged);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 fn look(pod: &Pod, node_ip: &str, pod_ip: &str, now: Timestamp) -> Option<Look> {
-    super::look(pod, node_ip, pod_ip, &Blockers::default(), now)
+    super::look(pod, node_ip, pod_ip, &Blockers::default(), &Default::default(), now)
 }
 
 /// Looks again and again, as the API would have it, until nothing changes by itself or `seconds` are over. Says what was seen: phase, ready, restarts.

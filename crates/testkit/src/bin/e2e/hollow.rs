@@ -74,6 +74,20 @@ fn tainted(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["delete", "daemonset/hollow"]).map(drop)
 }
 
+/// An unreachable node leaves a new pod alone until it is back.
+fn unreachable(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl(&["annotate", "node/hollow-2", "hollow.oxikube.io/unreachable=true"])?;
+    for (pod, node) in [("before", 0), ("stuck", 2), ("after", 0)] {
+        let spec = format!(r#"--overrides={{"spec":{{"nodeName":"hollow-{node}"}}}}"#);
+        cluster.kubectl(&["run", pod, "--image=any/image", "--labels=test=unreachable", &spec])?;
+        cluster.wait_value(&["pod", pod], "{.status.phase}", if node == 0 { "Running" } else { "Pending" }, 30)?;
+    }
+    ensure!(cluster.jsonpath(&["pod", "stuck"], "{.status.phase}")? == "Pending", "an unreachable node started a pod");
+    cluster.kubectl(&["annotate", "node/hollow-2", "hollow.oxikube.io/unreachable-"])?;
+    cluster.wait_ready("stuck", 30)?;
+    cluster.kubectl(&["delete", "pods", "--selector=test=unreachable"]).map(drop)
+}
+
 struct Nodes(Child);
 
 impl Drop for Nodes {
@@ -87,13 +101,14 @@ impl Drop for Nodes {
 fn simulated(cluster: &Cluster) -> Result<()> {
     let mut command = cluster.oxikube("hollow");
     command.args(["--nodes", "3", "--register-with-taints", "hollow=true:NoSchedule", "--kubeconfig"]).arg(cluster.kubeconfig());
-    let nodes = Nodes(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?);
+    let nodes = Nodes(command.arg("--connections=per-node").stdin(Stdio::null()).stdout(Stdio::null()).spawn()?);
     cluster.apply(PODS)?;
     let done = cluster.kubectl(&["wait", "--for=condition=Available", "deployment/hollow", "--timeout=60s"]);
     done.and_then(|_| cluster.kubectl(&["wait", "--for=condition=Complete", "job/hollow", "--timeout=60s"]))?;
     let places = cluster.jsonpath(&["pods", "--selector=app=hollow"], "{.items[*].spec.nodeName}")?;
     ensure!(places.split(' ').all(|name| name.starts_with("hollow-")) && places.split(' ').count() == 6, "{places}");
     tainted(cluster)?;
+    unreachable(cluster)?;
     cluster.kubectl(&["delete", "deployment/hollow", "job/hollow"])?;
     wait::until(Duration::from_secs(30), "the pods end", || {
         let left = cluster.kubectl(&["get", "pods", "--selector=app=hollow", "-o", "name"])?;
