@@ -70,7 +70,7 @@ pub async fn from_kubeconfig(path: impl AsRef<Path>, user_agent: &str, qps: Opti
 pub async fn config(path: &Path) -> Result<Config, ConnectError> {
     let named = |cause| ConnectError::Kubeconfig { path: path.display().to_string(), cause };
     let kubeconfig = Kubeconfig::read_from(path).map_err(named)?;
-    Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(named)
+    crate::trust::config(kubeconfig).await.map_err(named)
 }
 
 /// For a server that no file names: `cluster` and `user` have the fields of a kubeconfig's.
