@@ -6,6 +6,7 @@ mod checks;
 mod churn;
 mod disposable;
 mod etcd;
+mod failover;
 mod hollow;
 mod kubelet;
 mod load;
@@ -13,6 +14,7 @@ mod machines;
 mod memory;
 mod network;
 mod objects;
+mod scale;
 mod server;
 mod services;
 
@@ -102,7 +104,7 @@ fn run(arguments: &[String]) -> Result<()> {
     let binary = binary.canonicalize().with_context(|| format!("{}: build it first", binary.display()))?;
     match filter {
         [] => {
-            api::run(&binary, "")?;
+            api::run(&binary, &["api".into()])?;
             etcd::run(&binary, "")?;
             cluster(&binary, "")?;
             server::run(&binary)?;
@@ -113,8 +115,10 @@ fn run(arguments: &[String]) -> Result<()> {
             services::run(&binary)?;
             hollow::run(&binary, 1)
         }
-        [part] if part == "api" => api::run(&binary, ""),
-        [part, scenario] if part == "api" => api::run(&binary, scenario),
+        [part, ..] if part == "api" => api::run(&binary, filter),
+        [part, ..] if part == "scale" => scale::run(&binary, filter),
+        [part, rest @ ..] if part == "failover" => failover::run(&binary, rest),
+        [part] if part == "ingress" => network::ingress_only(&binary),
         [part] if part == "cluster" => cluster(&binary, ""),
         [part, step] if part == "cluster" && STEPS.iter().any(|(name, _)| name == step) => cluster(&binary, step),
         [part] if part == "server" => server::run(&binary),
@@ -135,7 +139,7 @@ fn run(arguments: &[String]) -> Result<()> {
         [part] if part == "etcd" => etcd::run(&binary, ""),
         [part, phase] if part == "etcd" => etcd::run(&binary, phase),
         _ => bail!(
-            "usage: bench [--binary FILE] [api [one|three|large|crds] | cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | kubelet | events | churn MINUTES | why | limit | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
+            "usage: bench [--binary FILE] [api [--help] | scale [--help] | failover [PART] | ingress | cluster [pods|idle|policy|network|checks|requests] | server | binding | machines | disposable | services | hollow [PART] | replicas | kubelet | events | churn MINUTES | why | limit | etcd [put|members|create|get|fan-out|memory|compaction|stalls|watchers]]"
         ),
     }
 }

@@ -1,17 +1,21 @@
 //! An HTTP/2 client with the flow-control windows of Go's. It decodes nothing, because it shares the CPUs with the servers.
 
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll, ready};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use http::Method;
+use http_body_util::{BodyExt, Empty};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::io::{AsyncRead, BufReader, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 
 const READ_SIZE: usize = 128 << 10;
 pub const JSON: &str = "application/json";
+pub const MERGE: &str = "application/merge-patch+json";
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 #[derive(Clone)]
@@ -33,6 +37,10 @@ impl Request {
 
     pub fn patch(path: impl Into<String>, media: &'static str, body: &Value) -> Self {
         Self { method: Method::PATCH, body: body.to_string().into(), ..Self::get(path, JSON) }.with("content-type", media)
+    }
+
+    pub fn delete(path: impl Into<String>) -> Self {
+        Self { method: Method::DELETE, ..Self::get(path, JSON) }
     }
 
     pub fn with(mut self, header: &'static str, value: &'static str) -> Self {
@@ -58,18 +66,37 @@ impl AsyncRead for Yielding {
     }
 }
 
+async fn dial(address: SocketAddr, tls: Arc<rustls::ClientConfig>) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send> {
+    let socket = tokio::net::TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    let (socket, writer) = socket.into_split();
+    let socket = tokio::io::join(BufReader::with_capacity(READ_SIZE, Yielding { socket, must_yield: false }), writer);
+    Ok(tokio_rustls::TlsConnector::from(tls).connect("kubernetes".try_into()?, socket).await?)
+}
+
+/// A GET on a new HTTP/1.1 connection.
+pub async fn open_http1(address: SocketAddr, mut tls: rustls::ClientConfig, request: &Request) -> Result<Body> {
+    tls.alpn_protocols.clear();
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(hyper_util::rt::TokioIo::new(dial(address, tls.into()).await?)).await?;
+    tokio::spawn(connection);
+    let head = http::Request::get(&request.path).header("host", "kubernetes");
+    let head = request.headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
+    let response = sender.send_request(head.body(Empty::<Bytes>::new())?).await?;
+    ensure!(response.status().is_success(), "GET {}: {}", request.path, response.status());
+    Ok(Body::Http1(response.into_body()))
+}
+
 /// One connection. Clones share it.
 #[derive(Clone)]
 pub struct Client(h2::client::SendRequest<Bytes>);
 
 impl Client {
-    pub async fn connect(port: u16, tls: Arc<rustls::ClientConfig>) -> Result<Self> {
-        let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
-        socket.set_nodelay(true)?;
-        let (socket, writer) = socket.into_split();
-        let socket = tokio::io::join(BufReader::with_capacity(READ_SIZE, Yielding { socket, must_yield: false }), writer);
-        let stream = tokio_rustls::TlsConnector::from(tls).connect("kubernetes".try_into()?, socket).await?;
+    pub async fn connect(address: SocketAddr, tls: Arc<rustls::ClientConfig>) -> Result<Self> {
+        let stream = dial(address, tls).await?;
         let mut settings = h2::client::Builder::new();
+        // Events may still arrive for the many watches that are cancelled.
+        settings.max_local_error_reset_streams(None);
         let (sender, connection) = settings.initial_window_size(4 << 20).initial_connection_window_size(1 << 30).handshake(stream).await?;
         tokio::spawn(connection);
         Ok(Self(sender))
@@ -85,9 +112,9 @@ impl Client {
         }
         let (head, body) = response.await?.into_parts();
         if !head.status.is_success() {
-            bail!("{} {}: {}: {}", request.method, request.path, head.status, String::from_utf8_lossy(&Body(body).collect().await?));
+            bail!("{} {}: {}: {}", request.method, request.path, head.status, String::from_utf8_lossy(&Body::Http2(body).collect().await?));
         }
-        Ok(Body(body))
+        Ok(Body::Http2(body))
     }
 
     /// Reads the whole response, and returns only its first kilobyte.
@@ -108,13 +135,34 @@ impl Client {
     }
 }
 
-pub struct Body(h2::RecvStream);
+pub enum Body {
+    Http1(hyper::body::Incoming),
+    Http2(h2::RecvStream),
+}
 
 impl Body {
     async fn next(&mut self) -> Result<Option<Bytes>> {
-        let Some(chunk) = self.0.data().await.transpose()? else { return Ok(None) };
-        self.0.flow_control().release_capacity(chunk.len())?;
+        let stream = match self {
+            Self::Http1(body) => return Ok(body.frame().await.transpose()?.and_then(|frame| frame.into_data().ok())),
+            Self::Http2(stream) => stream,
+        };
+        let Some(chunk) = stream.data().await.transpose()? else { return Ok(None) };
+        stream.flow_control().release_capacity(chunk.len())?;
         Ok(Some(chunk))
+    }
+
+    /// Reads JSON watch events until the newest one passes the test. False: the watch ended first.
+    pub async fn until<T: DeserializeOwned>(mut self, test: impl Fn(T) -> bool) -> Result<bool> {
+        let mut text = Vec::new();
+        while let Some(chunk) = self.next().await? {
+            text.extend_from_slice(&chunk);
+            let Some(end) = memchr::memrchr(b'\n', &text) else { continue };
+            if test(serde_json::from_slice(&text[memchr::memrchr(b'\n', &text[..end]).unwrap_or(0)..end])?) {
+                return Ok(true);
+            }
+            text.drain(..=end);
+        }
+        Ok(false)
     }
 
     async fn collect(mut self) -> Result<Vec<u8>> {

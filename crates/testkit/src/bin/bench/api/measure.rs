@@ -12,7 +12,6 @@ use super::servers::Servers;
 pub const TURNS: usize = 3;
 /// Concurrent requests for single objects.
 pub const WORKERS: usize = 30;
-const TURN_SECONDS: f64 = 0.25;
 
 /// Seconds per operation.
 pub struct Sample {
@@ -51,42 +50,60 @@ pub async fn send_all(servers: &Servers, workers: usize, requests: &[Request]) -
     concurrently(servers, workers, |at| at < requests.len(), async |client, at| client.drain(&requests[at]).await.map(drop)).await
 }
 
-/// Repeats an operation for one turn.
-pub async fn repeat(servers: &Servers, workers: usize, operation: impl AsyncFn(&Client, usize) -> Result<()>) -> Result<Sample> {
-    let started = wait::now();
-    timed(servers, concurrently(servers, workers, |at| at < workers || started.elapsed().as_secs_f64() < TURN_SECONDS, operation)).await
+pub struct Sides {
+    /// Ours, then the peer's.
+    pub both: [Servers; 2],
+    pub options: super::Options,
 }
 
-/// Ours, then upstream's.
-pub struct Sides(pub [Servers; 2]);
-
 impl Sides {
+    /// Repeats an operation for one turn.
+    pub async fn repeat(&self, servers: &Servers, workers: usize, operation: impl AsyncFn(&Client, usize) -> Result<()>) -> Result<Sample> {
+        let started = wait::now();
+        let more = |at| at < workers || started.elapsed().as_secs_f64() < self.options.turn_seconds;
+        timed(servers, concurrently(servers, workers, more, operation)).await
+    }
+
+    pub fn selects(&self, what: &str) -> bool {
+        self.options.line.is_empty() || self.options.line.iter().any(|part| what.contains(part))
+    }
+
+    /// The goals are for upstream. Beside another oxikube, a line must not be slower beyond noise.
+    fn verdict(&self, ratio: f64, goal: f64) -> String {
+        let goal = if self.options.peer == "upstream" { goal } else { 0.8 };
+        format!("goal {goal:>2} {}", if ratio >= goal { "ok" } else { "MISSED" })
+    }
+
     pub fn print_header() {
-        let [ours, theirs] = ["oxikube", "upstream"];
-        println!("{:<38} {ours:>11} {theirs:>11} {:>6} | {:>11} {theirs:>11} {:>6}", "", "ratio", "CPU oxikube", "ratio");
+        let [ours, theirs] = ["oxikube", "peer"];
+        println!("{:<44} {ours:>11} {theirs:>11} {:>6} | {:>11} {theirs:>11} {:>6}", "", "ratio", "CPU oxikube", "ratio");
     }
 
     /// Prints the means of the turns: a median would leave out Go's garbage collection.
     pub async fn compare(&self, what: &str, goal: f64, turns: usize, turn: impl AsyncFn(&Servers, usize) -> Result<Sample>) -> Result<()> {
+        if !self.selects(what) {
+            return Ok(());
+        }
         let (mut wall, mut cpu) = ([0.0; 2], [0.0; 2]);
         for number in 0..turns {
-            for (side, name) in ["oxikube", "upstream"].into_iter().enumerate() {
-                self.0[1 - side].settle().await;
-                let sample = turn(&self.0[side], number).await.with_context(|| format!("{what}, on {name}"))?;
+            for (side, name) in ["oxikube", "the peer"].into_iter().enumerate() {
+                self.both[1 - side].settle().await;
+                let sample = turn(&self.both[side], number).await.with_context(|| format!("{what}, on {name}"))?;
                 wall[side] += sample.wall / turns as f64;
                 cpu[side] += sample.cpu * 1e6 / turns as f64;
             }
         }
         let (ratio, [ours, theirs]) = (wall[1] / wall[0], wall.map(f64::recip));
         let cpu = format!("{:>9.1}µs {:>9.1}µs {:>6.1}", cpu[0], cpu[1], cpu[1] / cpu[0]);
-        println!("{what:<38} {ours:>9.1}/s {theirs:>9.1}/s {ratio:>6.1} | {cpu}  {}{}", verdict(ratio, goal), crate::disturbance());
+        println!("{what:<44} {ours:>9.1}/s {theirs:>9.1}/s {ratio:>6.1} | {cpu}  {}{}", self.verdict(ratio, goal), crate::disturbance());
         Ok(())
     }
 
     pub fn compare_memory(&self, goal: f64) -> Result<()> {
-        for (what, label) in [("memory, PSS", "Pss:"), ("memory, anonymous", "Anonymous:")] {
-            let (ours, theirs) = (self.0[0].megabytes(label)?, self.0[1].megabytes(label)?);
-            println!("{what:<38} {ours:>9.1}MB {theirs:>9.1}MB {:>6.1} | {:30}  {}", theirs / ours, "", verdict(theirs / ours, goal));
+        for (what, label) in [("memory, PSS", "Pss:"), ("memory, anonymous", "Anonymous:")].into_iter().filter(|line| self.selects(line.0))
+        {
+            let (ours, theirs) = (self.both[0].megabytes("smaps_rollup", label)?, self.both[1].megabytes("smaps_rollup", label)?);
+            println!("{what:<44} {ours:>9.1}MB {theirs:>9.1}MB {:>6.1} | {:30}  {}", theirs / ours, "", self.verdict(theirs / ours, goal));
         }
         Ok(())
     }
@@ -104,8 +121,4 @@ impl Servers {
             }
         }
     }
-}
-
-fn verdict(ratio: f64, goal: f64) -> String {
-    format!("goal {goal:>2} {}", if ratio >= goal { "ok" } else { "MISSED" })
 }

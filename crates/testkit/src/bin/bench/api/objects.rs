@@ -2,13 +2,19 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
 use serde_json::{Map, Value, json};
 
 const APPLICATIONS: usize = 100;
+/// No scheduler has this name, so the pods stay as they are where a whole control plane runs.
+const SCHEDULER: &str = "bench";
 const CONTAINERS: [&str; 2] = ["main", "sidecar"];
 
 /// 6 to 13 pseudo-random letters.
-fn word(seed: impl Hash) -> String {
+pub fn word(seed: impl Hash) -> String {
     let mut hasher = DefaultHasher::new();
     seed.hash(&mut hasher);
     let hash = hasher.finish();
@@ -46,7 +52,8 @@ pub fn pod(number: usize) -> Value {
             "readinessProbe": {"httpGet": {"path": "/ready", "port": 8080}},
         })
     };
-    let spec = json!({"containers": CONTAINERS.map(container), "volumes": CONTAINERS.map(|name| json!({"name": name, "emptyDir": {}}))});
+    let volumes = CONTAINERS.map(|name| json!({"name": name, "emptyDir": {}}));
+    let spec = json!({"containers": CONTAINERS.map(container), "volumes": volumes, "schedulerName": SCHEDULER});
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata(number), "spec": spec})
 }
 
@@ -78,7 +85,7 @@ pub fn pod_protobuf(number: usize) -> Vec<u8> {
     };
     let spec = [CONTAINERS.map(|name| pair(1, name, field(2, ""))), CONTAINERS.map(container)].concat().concat();
     let metadata = [field(1, name(number)), pair(11, "app", application(number))].concat();
-    [b"k8s\0".to_vec(), pair(1, "v1", "Pod"), pair(2, metadata, spec)].concat()
+    [b"k8s\0".to_vec(), pair(1, "v1", "Pod"), pair(2, metadata, [spec, field(19, SCHEDULER)].concat())].concat()
 }
 
 fn definition(group: &str, spec: Value) -> Value {
@@ -116,4 +123,11 @@ pub fn large_definition(number: usize) -> Value {
         json!({"type": "object", "description": description, "properties": properties})
     }
     definition(&format!("g{number}.example"), schema(&word(number), 4))
+}
+
+/// 100 KB of incompressible data, as Helm stores a release. The server generates the name.
+pub fn large_secret() -> Value {
+    let mut data = vec![0; 100_000];
+    StdRng::seed_from_u64(1).fill_bytes(&mut data);
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"generateName": "release-"}, "data": {"release": STANDARD.encode(data)}})
 }

@@ -1,15 +1,16 @@
 //! Gets, lists and watches. Responses are checked outside the timed turns.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::{try_join, try_join_all};
 use prost::Message;
 use serde_json::json;
 
-use super::client::{Client, JSON, PROTOBUF, Request};
-use super::measure::{Sample, Sides, TURNS, WORKERS, concurrently, repeat, send_all, timed};
+use super::client::{Client, JSON, MERGE, PROTOBUF, Request};
+use super::measure::{Sample, Sides, TURNS, WORKERS, concurrently, send_all, timed};
 use super::servers::Servers;
 use super::{MEDIA, PODS, WIDGETS, objects};
 
@@ -73,21 +74,55 @@ pub async fn lists(sides: &Sides, count: usize, turns: usize) -> Result<()> {
         if path == WIDGETS || !matches!(accept, JSON | METADATA) {
             let once =
                 async |servers: &Servers, _| timed(servers, send_all(servers, LISTERS, &vec![request.clone(); servers.planes()])).await;
-            sides.compare(&format!("first list: {what}"), 1.0, 1, once).await?;
+            sides.compare(&format!("first list: {what}"), 2.0, 1, once).await?;
         }
         let list = async |client: &Client, _| client.drain(&request).await.map(drop);
-        sides.compare(&format!("list {what}"), goal, turns, async |servers, _| repeat(servers, LISTERS, &list).await).await?;
-        for servers in &sides.0 {
+        sides.compare(&format!("list {what}"), goal, turns, async |servers, _| sides.repeat(servers, LISTERS, &list).await).await?;
+        for servers in sides.both.iter().filter(|_| sides.selects(&format!("list {what}"))) {
             check_list(&servers.clients[0].bytes(&request).await?, count).context(what)?;
         }
     }
-    let compressed = async |client: &Client, _| {
+    compressed_lists(sides, count, turns).await?;
+    let paged = async |client: &Client, _| pages(client, count).await;
+    sides.compare("list pods, table, pages of 500", 8.0, turns, async |servers, _| sides.repeat(servers, LISTERS, &paged).await).await
+}
+
+async fn compressed_lists(sides: &Sides, count: usize, turns: usize) -> Result<()> {
+    let list = async |client: &Client, _| {
         let start = client.drain(&Request::get(PODS, PROTOBUF).with("accept-encoding", "gzip")).await?;
         start.starts_with(b"\x1f\x8b").then_some(()).context("the list is not compressed")
     };
-    sides.compare("list pods, protobuf, gzip", 1.0, turns, async |servers, _| repeat(servers, LISTERS, &compressed).await).await?;
-    let paged = async |client: &Client, _| pages(client, count).await;
-    sides.compare("list pods, table, pages of 500", 8.0, turns, async |servers, _| repeat(servers, LISTERS, &paged).await).await
+    let once = async |servers: &Servers| timed(servers, concurrently(servers, LISTERS, |at| at < servers.planes(), &list)).await;
+    let first = "first gzip of pods, protobuf";
+    sides.compare(first, 2.0, 1, async |servers, _| once(servers).await).await?;
+    try_join_all(sides.both.iter().filter(|_| !sides.selects(first)).map(&once)).await?;
+    sides.compare("list pods, protobuf, gzip", 6.0, turns, async |servers, _| sides.repeat(servers, LISTERS, &list).await).await?;
+    let changes = Cell::new(0);
+    let change = async |client: &Client, _| {
+        // A prime stride scatters the changes over the list.
+        let number = changes.replace(changes.get() + 1);
+        let patch = json!({"metadata": {"annotations": {"change": number.to_string()}}});
+        client.drain(&Request::patch(format!("{PODS}/{}", objects::name(number * 7919 % count)), MERGE, &patch)).await.map(drop)
+    };
+    let under_churn = async |servers: &Servers, _| {
+        let (client, mut ticks) = (servers.connect(0).await?, tokio::time::interval(Duration::from_secs(100) / count as u32));
+        let churn = async {
+            loop {
+                ticks.tick().await;
+                change(&client, 0).await?;
+            }
+        };
+        tokio::select! {
+            sample = sides.repeat(servers, LISTERS, &list) => sample,
+            failed = churn => failed,
+        }
+    };
+    sides.compare("list with gzip, 1% change each second", 6.0, turns, under_churn).await?;
+    let after_changes = async |servers: &Servers, _| {
+        concurrently(servers, WORKERS, |at| at < count / 100, &change).await?;
+        once(servers).await
+    };
+    sides.compare("list with gzip, 1% change between lists", 6.0, turns, after_changes).await
 }
 
 async fn pages(client: &Client, count: usize) -> Result<()> {
@@ -108,7 +143,9 @@ pub async fn streaming_lists(sides: &Sides, count: usize, turns: usize) -> Resul
             let (_, last) = client.open(&Request::get(&path, media)).await?.events(count + 1, media).await?;
             contains(&last, "k8s.io/initial-events-end").then_some(()).context("no bookmark follows the initial events")
         };
-        sides.compare(&format!("streaming list, {name}"), 8.0, turns, async |servers, _| repeat(servers, LISTERS, &list).await).await?;
+        sides
+            .compare(&format!("streaming list, {name}"), 8.0, turns, async |servers, _| sides.repeat(servers, LISTERS, &list).await)
+            .await?;
     }
     Ok(())
 }
@@ -117,8 +154,8 @@ pub async fn gets(sides: &Sides, count: usize) -> Result<()> {
     for ((name, media), goal) in MEDIA.into_iter().zip([10.0, 8.0]) {
         let requests: Vec<_> = (0..count).map(|number| Request::get(format!("{PODS}/{}", objects::name(number)), media)).collect();
         let get = async |client: &Client, at: usize| client.drain(&requests[at % count]).await.map(drop);
-        sides.compare(&format!("get a pod, {name}"), goal, TURNS, async |servers, _| repeat(servers, WORKERS, &get).await).await?;
-        for servers in &sides.0 {
+        sides.compare(&format!("get a pod, {name}"), goal, TURNS, async |servers, _| sides.repeat(servers, WORKERS, &get).await).await?;
+        for servers in &sides.both {
             ensure!(contains(&servers.clients[0].bytes(&requests[0]).await?, &objects::image(0, "sidecar")), "a pod lacks its image");
         }
     }
@@ -126,33 +163,37 @@ pub async fn gets(sides: &Sides, count: usize) -> Result<()> {
 }
 
 pub async fn watches(sides: &Sides) -> Result<()> {
-    for (name, media) in MEDIA {
-        let turn = async |servers: &Servers, turn: usize| fan_out(servers, media, &format!("{name}-{turn}")).await;
-        sides.compare(&format!("events to {WATCHERS} watchers, {name}"), 8.0, TURNS, turn).await?;
+    for (name, media, is_http1, goal) in
+        [("protobuf", PROTOBUF, false, 8.0), ("JSON", JSON, false, 8.0), ("JSON, HTTP/1.1", JSON, true, 5.0)]
+    {
+        let turn = async |servers: &Servers, turn: usize| fan_out(servers, media, is_http1, &format!("{name}-{turn}")).await;
+        sides.compare(&format!("events to {WATCHERS} watchers, {name}"), goal, TURNS, turn).await?;
     }
     Ok(())
 }
 
 /// From the first patch until every watcher has every event. Each watcher has its own connection.
-async fn fan_out(servers: &Servers, media: &'static str, mark: &str) -> Result<Sample> {
+async fn fan_out(servers: &Servers, media: &'static str, is_http1: bool, mark: &str) -> Result<Sample> {
     let version_of = async |client: &Client, request: &Request| {
         anyhow::Ok(string_field(&client.drain(request).await?, "resourceVersion").context("no resourceVersion")?.parse::<u64>()?)
     };
-    let watch =
-        async |client: &Client, from: u64| client.open(&Request::get(format!("{PODS}?watch=true&resourceVersion={from}"), media)).await;
+    let clients = try_join_all((0..WATCHERS).filter(|_| !is_http1).map(|number| servers.connect(number))).await?;
+    let watch = async |number: usize, from: u64| {
+        let request = Request::get(format!("{PODS}?watch=true&resourceVersion={from}"), media);
+        if is_http1 { servers.open_http1(number, &request).await } else { clients[number].open(&request).await }
+    };
     let first = version_of(&servers.clients[0], &Request::get(format!("{PODS}?limit=1"), JSON)).await?;
-    let clients = try_join_all((0..WATCHERS).map(|number| servers.connect(number))).await?;
-    let mut watchers = try_join_all(clients.iter().map(|client| watch(client, first))).await?;
+    let mut watchers = try_join_all((0..WATCHERS).map(|number| watch(number, first))).await?;
     let (patch, versions) = (json!({"metadata": {"annotations": {"turn": mark}}}), RefCell::new(vec![first]));
     let update = async |client: &Client, at| {
-        let request = Request::patch(format!("{PODS}/{}", objects::name(at)), "application/merge-patch+json", &patch);
+        let request = Request::patch(format!("{PODS}/{}", objects::name(at)), MERGE, &patch);
         version_of(client, &request).await.map(|version| versions.borrow_mut().push(version))
     };
     // Upstream ends the watches that fall behind. They resume, as informers do.
-    let finish = async |(client, (mut seen, mut last)): (&Client, (usize, Vec<u8>))| {
+    let finish = async |(number, (mut seen, mut last)): (usize, (usize, Vec<u8>))| {
         while seen < UPDATES {
             let from = versions.borrow()[seen];
-            let more = watch(client, from).await?.events(UPDATES - seen, media).await?;
+            let more = watch(number, from).await?.events(UPDATES - seen, media).await?;
             (seen, last) = (seen + more.0, more.1);
         }
         (contains(&last, "MODIFIED") && contains(&last, mark)).then_some(()).context("a watcher got a wrong event")
@@ -161,7 +202,7 @@ async fn fan_out(servers: &Servers, media: &'static str, mark: &str) -> Result<S
         let events = try_join_all(watchers.iter_mut().map(|watcher| watcher.events(UPDATES, media)));
         let (_, received) = try_join(concurrently(servers, WORKERS, |at| at < UPDATES, update), events).await?;
         versions.borrow_mut().sort_unstable();
-        try_join_all(clients.iter().zip(received).map(finish)).await.map(|_| WATCHERS * UPDATES)
+        try_join_all(received.into_iter().enumerate().map(finish)).await.map(|_| WATCHERS * UPDATES)
     };
     timed(servers, deliver).await
 }
