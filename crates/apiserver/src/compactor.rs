@@ -8,6 +8,9 @@ use bytes::Bytes;
 use store::{Compare, CompareOp, CompareTarget, KeyRange, Kv, KvError, Op, OpResponse, PutRequest, RangeRequest, Revision, Txn};
 
 const KEY: &str = "compact_rev_key";
+/// An interval ends early once the datastore has grown by this much. Otherwise one fast writer would fill the quota with history, and stop all writes.
+const MAX_GROWTH: u64 = 1 << 30;
+const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
 /// `interval` zero: nothing is ever forgotten.
 pub fn start(kv: Arc<dyn Kv>, interval: Duration, tasks: &base::Tasks) {
@@ -19,7 +22,7 @@ pub fn start(kv: Arc<dyn Kv>, interval: Duration, tasks: &base::Tasks) {
         async move {
             let mut compactor = Compactor::default();
             loop {
-                tokio::time::sleep(interval).await;
+                _ = tokio::time::timeout(interval, grown_by(kv.as_ref(), MAX_GROWTH)).await;
                 match compactor.step(kv.as_ref()).await {
                     Ok(Some(revision)) => tracing::debug!(revision, "compacted the datastore"),
                     Ok(None) => {}
@@ -28,6 +31,20 @@ pub fn start(kv: Arc<dyn Kv>, interval: Duration, tasks: &base::Tasks) {
             }
         }
     });
+}
+
+/// Measures from the smallest size seen, because a compaction frees space gradually.
+async fn grown_by(kv: &dyn Kv, bytes: u64) {
+    let mut smallest = u64::MAX;
+    loop {
+        if let Ok(status) = kv.status().await {
+            smallest = smallest.min(status.db_size_in_use);
+            if status.db_size_in_use - smallest >= bytes {
+                return;
+            }
+        }
+        tokio::time::sleep(MEASURE_EVERY).await;
+    }
 }
 
 /// What one server remembers between two steps.
@@ -98,6 +115,18 @@ mod tests {
         assert!(!is_compacted(&kv, old).await);
         assert_eq!(compactor.step(&kv).await.unwrap(), Some(seen));
         assert_eq!((is_compacted(&kv, old).await, is_compacted(&kv, newer).await), (true, false));
+        tasks.stop();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn growth_ends_an_interval_and_size_does_not() {
+        let tasks = base::Tasks::new();
+        let kv = Engine::in_memory(EngineOptions::default(), &tasks);
+        let mut grown = std::pin::pin!(grown_by(&kv, 10_000));
+        for (bytes, is_due) in [(50_000, false), (6000, false), (6000, true)] {
+            kv.put(PutRequest::new("/registry/a", vec![0; bytes])).await.unwrap();
+            assert_eq!(tokio::time::timeout(MEASURE_EVERY * 2, &mut grown).await.is_ok(), is_due);
+        }
         tasks.stop();
     }
 

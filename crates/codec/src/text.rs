@@ -1,7 +1,10 @@
 //! Writes the parts of a value as JSON text, byte for byte as serde_json would. Optional fields that are not there are left out.
 
+use std::fmt::{self, Write};
+
 use k8s_openapi::jiff::Timestamp;
 use k8s_openapi::jiff::tz::Offset;
+use serde::Serialize;
 
 use crate::part::{Fields, View, places};
 use crate::scan::plain_until;
@@ -15,6 +18,8 @@ impl View<'_> {
             Self::Text(value) => write_text(out, value),
             Self::Time(value) if has_four_digits(value.0) => quoted(out, |out| write_time(out, value.0, false)),
             Self::MicroTime(value) if has_four_digits(value.0) => quoted(out, |out| write_time(out, value.0, true)),
+            // Base64 needs no escaping, which serde_json would check byte by byte.
+            Self::Bytes(value) => write!(out, "\"{}\"", fmt::from_fn(|to| value.serialize(to))).expect(crate::WRITES),
             Self::Fields(value) => fields(out, value),
             Self::List(value) => {
                 out.push('[');

@@ -1,6 +1,6 @@
 //! The Node authorizer: a kubelet reads only what its own pods need (plugin/pkg/auth/authorizer/node).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use api::certificates::v1beta1::PodCertificateRequest;
 use api::core::v1::{PersistentVolume, Pod};
@@ -16,16 +16,17 @@ use super::identity::node_name;
 use super::rbac::{defaults, rules};
 use super::{Attributes, Authorizer, Decision};
 use crate::Objects;
+use crate::cache::Entry;
 use crate::pod_refs::{PodRefs, pod_refs};
 
-/// What the pods of a node in one namespace refer to, by pod name, with the pod's revision.
-type Known = HashMap<String, (i64, Arc<PodRefs>)>;
+/// What the pods of a node refer to. The weak entry identifies the pod's version.
+type Known = Arc<[(Weak<Entry>, Arc<PodRefs>)]>;
 
 pub struct NodeAuthorizer {
     objects: Objects,
     rules: Vec<PolicyRule>,
-    /// By node and namespace: a pod is decoded once per revision, when its node first asks.
-    known: Mutex<HashMap<(String, String), Known>>,
+    /// By node: a pod is decoded once per revision, when its node first asks.
+    known: Mutex<HashMap<String, Known>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -169,7 +170,7 @@ impl NodeAuthorizer {
     fn is_related(&self, node: &str, what: What, namespace: &str, name: &str) -> bool {
         let own = |field: Option<&str>| field == Some(node);
         match what {
-            What::Pod => self.objects.get::<Pod>(Some(namespace), name).is_some_and(|pod| own(pod_node(&pod))),
+            What::Pod => self.objects.indexed::<Pod>(node).iter().any(|pod| pod.namespace() == Some(namespace) && pod.name() == name),
             What::Slice => self.objects.get::<ResourceSlice>(None, name).is_some_and(|slice| own(slice.spec.node_name.as_deref())),
             What::Attachment => self.objects.get::<VolumeAttachment>(None, name).is_some_and(|a| own(Some(&a.spec.node_name))),
             // The kubelet needs the 404 for a request that was cleaned up.
@@ -191,43 +192,35 @@ impl NodeAuthorizer {
     }
 
     fn any_pod(&self, node: &str, namespace: &str, test: impl Fn(&PodRefs) -> bool) -> bool {
-        // Mostly a pod that is known and has not changed answers, and the others of the namespace need no look.
-        let is_unchanged = |name: &str, revision: i64| {
-            let entry = self.objects.collection::<Pod>().and_then(|pods| pods.get(&format!("{namespace}/{name}")));
-            entry.is_some_and(|entry| entry.revision == revision)
+        self.pods_of(node).iter().any(|(pod, refs)| pod.namespace() == Some(namespace) && test(refs))
+    }
+
+    fn pods_of(&self, node: &str) -> Vec<(Arc<Entry>, Arc<PodRefs>)> {
+        let before = self.known.lock().get(node).cloned().unwrap_or_default();
+        let with_refs = |pod: Arc<Entry>| {
+            let known = before.iter().find(|(version, _)| version.as_ptr() == Arc::as_ptr(&pod)).map(|(_, refs)| refs.clone());
+            known.or_else(|| Some(Arc::new(pod_refs(&self.objects.decode_entry(&pod)?)))).map(|refs| (pod, refs))
         };
-        let answers = |pods: &Known| pods.iter().any(|(name, (revision, refs))| test(refs) && is_unchanged(name, *revision));
-        let key = (node.to_owned(), namespace.to_owned());
-        if self.known.lock().get(&key).is_some_and(answers) {
-            return true;
+        let pods: Vec<_> = self.objects.indexed::<Pod>(node).into_iter().filter_map(with_refs).collect();
+        let (now, mut known) = (pods.iter().map(|(pod, refs)| (Arc::downgrade(pod), refs.clone())).collect(), self.known.lock());
+        // Removed nodes never ask again. Sweeping only before the map grows keeps the cost per request constant.
+        if known.len() == known.capacity() {
+            known.retain(|_, pods| pods.iter().any(|(version, _)| version.strong_count() > 0));
+            let kept = known.len();
+            known.reserve(kept);
         }
-        let entries = self.objects.entries::<Pod>(Some(namespace), |entry| entry.field("spec.nodeName") == Some(node));
-        let mut known = self.known.lock();
-        let pods = known.entry(key.clone()).or_default();
-        pods.retain(|name, _| entries.iter().any(|entry| entry.name() == name));
-        let mut found = false;
-        for entry in &entries {
-            let refs = match pods.get(entry.name()) {
-                Some((revision, refs)) if *revision == entry.revision => refs.clone(),
-                _ => {
-                    let Some(pod) = self.objects.decode_entry::<Pod>(entry) else { continue };
-                    let refs = Arc::new(pod_refs(&pod));
-                    pods.insert(entry.name().to_owned(), (entry.revision, refs.clone()));
-                    refs
-                }
-            };
-            found = found || test(&refs);
-        }
-        if pods.is_empty() {
-            known.remove(&key);
-        }
-        found
+        known.insert(node.to_owned(), now);
+        pods
     }
 
     /// Secrets that volumes of the node's pods need to be mounted.
     fn secret_of_volume(&self, node: &str, namespace: &str, secret: &str) -> bool {
-        self.objects.list::<PersistentVolume>(None).iter().any(|volume| {
-            let Some((claim_namespace, claim)) = claim_of(volume) else { return false };
+        let pods = self.pods_of(node);
+        let claims =
+            pods.iter().flat_map(|(pod, refs)| refs.claims.iter().map(|claim| format!("{}/{claim}", pod.namespace().unwrap_or_default())));
+        let entries = claims.flat_map(|claim| self.objects.indexed::<PersistentVolume>(&claim));
+        entries.filter_map(|entry| self.objects.decode_entry::<PersistentVolume>(&entry)).any(|volume| {
+            let Some((claim_namespace, claim)) = claim_of(&volume) else { return false };
             let Some(spec) = &volume.spec else { return false };
             let of_csi =
                 spec.csi.iter().flat_map(|csi| [&csi.node_publish_secret_ref, &csi.node_stage_secret_ref, &csi.node_expand_secret_ref]);
@@ -237,10 +230,6 @@ impl NodeAuthorizer {
                 && self.is_related(node, What::Claim, claim_namespace, claim)
         })
     }
-}
-
-fn pod_node(pod: &Pod) -> Option<&str> {
-    pod.spec.as_ref()?.node_name.as_deref()
 }
 
 fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {

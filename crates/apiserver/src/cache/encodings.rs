@@ -15,6 +15,8 @@ pub enum Encoding {
     Converted,
     Protobuf,
     MetadataProtobuf,
+    /// The stored JSON as other nodes see it.
+    Redacted,
     /// A template of the table cells; empty if there is none.
     Cells,
 }

@@ -142,6 +142,11 @@ impl Entry {
         self.value.len()
     }
 
+    /// The memory that it does not share with other entries.
+    pub fn footprint(&self) -> usize {
+        size_of::<Self>() + self.key.len() + self.value.own_bytes() + self.texts.bytes()
+    }
+
     /// The list of who owns which fields.
     pub fn owners(&self) -> Option<Owners> {
         self.of_metadata("managedFields", |list| (list != "[]").then(|| Owners::of_text(list)))

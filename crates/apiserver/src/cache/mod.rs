@@ -1,11 +1,16 @@
 //! The watch cache: every stored object, fed by one watch of each store. Reads ask it whether it has reached a revision. Must not write.
 
 mod collection;
+mod consistency;
 mod difference;
 mod encodings;
 mod entry;
+mod history;
+mod index;
+mod metrics;
 mod objects;
 mod packed;
+mod segments;
 mod source;
 mod texts;
 mod wakes;
@@ -19,13 +24,16 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use store::{Event as StoreEvent, EventKind as StoreEventKind, KeyRange, KeyValue, Kv, KvError, RangeRequest, Watch, WatchRequest};
 
-pub use collection::{Broken, Change, Collection, Event, EventKind, TooOld};
+pub use collection::{Broken, Change, Collection, Page, Search};
 pub use encodings::Encoding;
 pub use entry::{Entry, is_unreadable, unreadable};
+pub use history::{Event, EventKind, TooOld};
+pub use index::NODE_NAME;
 pub use objects::Objects;
 pub use packed::Packed;
+pub use segments::Segments;
 pub use source::{Source, too_large};
-pub use wakes::FIELDS as WAKE_FIELDS;
+pub use wakes::{Subscription, Topic};
 
 use crate::definitions::{self, Tables};
 use crate::storage::Storage;
@@ -45,13 +53,20 @@ pub struct Cache {
     /// Stores of single resources, each with the prefixes of their collections.
     others: Vec<(Vec<String>, Arc<Source>)>,
     decoded: objects::Decoded,
+    checks: consistency::Checks,
 }
 
 impl Cache {
     /// `others` hold the collections with these prefixes, `main` all else.
     pub fn new(main: Arc<Storage>, others: Vec<(Vec<String>, Arc<Storage>)>, tables: Arc<Tables>) -> Self {
         let others = others.into_iter().map(|(prefixes, storage)| (prefixes, Arc::new(Source::new(storage))));
-        Self { tables, main: Arc::new(Source::new(main)), others: others.collect(), decoded: objects::Decoded::default() }
+        Self {
+            tables,
+            main: Arc::new(Source::new(main)),
+            others: others.collect(),
+            decoded: objects::Decoded::default(),
+            checks: Default::default(),
+        }
     }
 
     /// The store that holds the objects of a collection.
@@ -169,6 +184,15 @@ impl Cache {
                     Err(error @ KvError::Compacted { .. }) => return error,
                     Err(error) => tracing::error!(%error, "cannot reload undecryptable objects with the new keys"),
                 },
+                () = source.want_reload.notified() => {
+                    let inconsistent = std::mem::take(&mut *source.inconsistent.lock());
+                    for collection in inconsistent {
+                        // The next check tries again.
+                        if let Err(error) = fill(source, &collection, source.revision()).await {
+                            tracing::error!(%error, prefix = collection.prefix, "cannot reload the watch cache");
+                        }
+                    }
+                }
                 _ = trim.tick() => {
                     self.tables.now().collections().filter(|collection| self.holds(source, collection)).for_each(|collection| collection.trim());
                 }
@@ -241,7 +265,9 @@ async fn fill(source: &Source, collection: &Collection, revision: i64) -> Result
 async fn pages(storage: &Storage, revision: i64) -> Result<Vec<KeyRange>, KvError> {
     let (mut pages, mut rest) = (Vec::new(), KeyRange::prefix(ROOT));
     loop {
-        let request = RangeRequest { keys_only: true, ..RangeRequest::new(rest.clone()).limit(KEYS_AT_ONCE).at(revision) };
+        // Each request counts all remaining keys, so a large datastore is read in larger steps.
+        let limit = (pages.len() * PAGE).clamp(KEYS_AT_ONCE, 10 * KEYS_AT_ONCE);
+        let request = RangeRequest { keys_only: true, ..RangeRequest::new(rest.clone()).limit(limit).at(revision) };
         let found = storage.range(request).await?;
         let before = pages.len();
         for last in found.kvs.chunks(PAGE).filter_map(<[_]>::last) {

@@ -50,7 +50,11 @@ pub struct Objects {
 impl Objects {
     pub(crate) fn collection<K: Kind>(&self) -> Option<&Arc<Collection>> {
         let info = K::INFO;
-        self.table.find(info.group, info.version, info.resource)?.collection.as_ref()
+        self.table
+            .find(info.group, info.version, info.resource)
+            .or_else(|| self.table.find_stored(info.group, info.resource))?
+            .collection
+            .as_ref()
     }
 
     fn decode<K: Kind>(json: &[u8]) -> Option<K> {
@@ -106,6 +110,11 @@ impl Objects {
         let Some(collection) = self.collection::<K>() else { return Vec::new() };
         let prefix = namespace.map(|n| format!("{n}/")).unwrap_or_default();
         collection.list(&prefix, &prefix, keep, usize::MAX).0
+    }
+
+    /// Pods by their node, Nodes by a canonical InternalIP, or PersistentVolumes by the `namespace/name` of their claim.
+    pub(crate) fn indexed<K: Kind>(&self, value: &str) -> Vec<Arc<Entry>> {
+        self.collection::<K>().map_or_else(Vec::new, |collection| collection.indexed(value))
     }
 
     /// The object of an entry that `entries` gave.

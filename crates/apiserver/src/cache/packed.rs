@@ -38,6 +38,10 @@ impl Packed {
         self.length
     }
 
+    pub(super) fn own_bytes(&self) -> usize {
+        if self.difference.is_empty() { self.length } else { self.difference.len() }
+    }
+
     /// The bytes may be a slice of a much larger buffer, such as a response from etcd, which they would keep alive.
     fn detach(&mut self) {
         self.model = Arc::new(Bytes::copy_from_slice(&self.model));

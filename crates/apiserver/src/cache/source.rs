@@ -9,7 +9,7 @@ use api::{Reason, StatusError};
 use store::{KeyRange, Kv, KvError, RangeRequest};
 use tokio::sync::{Notify, watch};
 
-use super::store_error;
+use super::{Collection, store_error};
 use crate::storage::Storage;
 
 /// How long a read waits for the cache (upstream: blockTimeout in storage/cacher/watch_cache.go).
@@ -23,6 +23,9 @@ pub struct Source {
     /// Everything up to here is in the collections; 0 until the first load is done.
     pub(super) revision: watch::Sender<i64>,
     pub(super) want_progress: Notify,
+    /// Collections that differ from the datastore, to be reloaded by the task that follows it.
+    pub(super) inconsistent: parking_lot::Mutex<Vec<Arc<Collection>>>,
+    pub(super) want_reload: Notify,
     /// By the hash of a key.
     written: Box<[AtomicI64]>,
     hasher: base::hash::RandomState,
@@ -31,7 +34,8 @@ pub struct Source {
 impl Source {
     pub(super) fn new(storage: Arc<Storage>) -> Self {
         let written = (0..WRITTEN).map(|_| AtomicI64::new(0)).collect();
-        Self { storage, revision: watch::Sender::new(0), want_progress: Notify::new(), written, hasher: Default::default() }
+        let (want_progress, inconsistent, want_reload, hasher) = Default::default();
+        Self { storage, revision: watch::Sender::new(0), want_progress, inconsistent, want_reload, written, hasher }
     }
 
     fn last_write(&self, key: &[u8]) -> &AtomicI64 {

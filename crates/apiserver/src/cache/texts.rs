@@ -22,6 +22,10 @@ impl Texts {
         self.ends.len()
     }
 
+    pub fn bytes(&self) -> usize {
+        self.all.len() + size_of_val(&*self.ends)
+    }
+
     pub fn get(&self, at: usize) -> &str {
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before]);
         &self.all[start as usize..self.ends[at] as usize]

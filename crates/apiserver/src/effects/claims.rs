@@ -114,6 +114,7 @@ pub async fn repair(kv: &Arc<dyn Kv>, objects: &Objects) -> Result<(), KvError> 
     let mut wanted = BTreeMap::new();
     let mut revisions = BTreeMap::new();
     for entry in objects.entries::<Service>(None, |_| true) {
+        tokio::task::coop::consume_budget().await;
         let Some(service) = objects.decode_entry::<Service>(&entry) else { continue };
         revisions.insert(entry.key.to_string(), entry.revision);
         wanted.extend(keys(&Numbers::of(&service)).take(MOST).map(|(key, claim)| (key, (entry.key.to_string(), claim))));
@@ -136,6 +137,7 @@ async fn held(kv: &Arc<dyn Kv>, objects: &Objects) -> Result<BTreeMap<String, (S
     let ours = objects.entries::<IPAddress>(None, |entry| entry.label(MANAGED_BY.0) == Some(MANAGED_BY.1));
     let mut held = BTreeMap::new();
     for entry in ours {
+        tokio::task::coop::consume_budget().await;
         let Some(parent) = objects.decode_entry::<IPAddress>(&entry).map(|address| address.spec.parent_ref) else { continue };
         let owner = format!("{}/{}", parent.namespace.unwrap_or_default(), parent.name);
         held.insert(format!("{ROOT}{}/{}", IPAddress::INFO.resource, entry.key), (owner, entry.revision));

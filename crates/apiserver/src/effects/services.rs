@@ -10,7 +10,7 @@ use super::claims::{self, Claims};
 use super::families::{self, HEADLESS};
 use super::pool::{Pool, Refused};
 use super::ranges::Ranges;
-use crate::cache::Objects;
+use crate::cache::{Entry, Objects};
 
 pub struct Services {
     addresses: Ranges,
@@ -105,7 +105,15 @@ impl Services {
     }
 
     pub fn learn(&self, objects: &Objects) {
-        let held: Vec<Numbers> = objects.list::<Service>(None).iter().map(|service| Numbers::of(service)).collect();
+        // Most Services hold only their cluster IP, which the cache knows without decoding them.
+        let is_single_stack = self.addresses.families().len() == 1;
+        let numbers = |entry: &Arc<Entry>| match entry.field("spec.clusterIP").and_then(|ip| ip.parse().ok()) {
+            Some(ip) if is_single_stack && entry.field("spec.type") == Some("ClusterIP") => {
+                Some(Numbers { addresses: vec![ip], ports: Vec::new() })
+            }
+            _ => objects.decode_entry(entry).as_ref().map(Numbers::of),
+        };
+        let held: Vec<Numbers> = objects.entries::<Service>(None, |_| true).iter().filter_map(numbers).collect();
         let addresses = held.iter().flat_map(|n| n.addresses.iter().copied()).chain(claims::addresses(objects));
         self.addresses.rebuild(&addresses.collect::<Vec<_>>());
         self.ports.rebuild(held.iter().flat_map(|n| n.ports.iter().copied().map(u128::from)));
@@ -256,7 +264,7 @@ mod tests {
 
     fn service(spec: Value) -> Service {
         let mut service: Service = serde_json::from_value(json!({"metadata": {"name": "s"}, "spec": spec})).unwrap();
-        kinds::Kind::default_fields(&mut service);
+        kinds::Kind::default_fields(&mut service, &Default::default());
         service
     }
 

@@ -31,7 +31,7 @@ enum By {
 
 impl Flow {
     pub fn new(schema: &FlowSchema, level: Arc<Level>, level_uid: Option<HeaderValue>, meters: FlowMetrics) -> Self {
-        let spec = schema.spec.clone().unwrap_or_default();
+        let spec = schema.spec.clone();
         let by = match spec.distinguisher_method.as_ref().map(|method| method.type_.as_str()) {
             Some("ByUser") => By::User,
             Some("ByNamespace") => By::Namespace,

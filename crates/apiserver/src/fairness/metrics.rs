@@ -54,19 +54,19 @@ type Measure = Gauge<f64, AtomicU64>;
 type Times<L> = Family<L, Histogram, fn() -> Histogram>;
 
 fn seconds() -> Histogram {
-    Histogram::new([0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0])
+    serve::histogram([0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0])
 }
 
 fn seats() -> Histogram {
-    Histogram::new([1.0, 2.0, 4.0, 10.0])
+    serve::histogram([1.0, 2.0, 4.0, 10.0])
 }
 
 fn lengths() -> Histogram {
-    Histogram::new([0.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0])
+    serve::histogram([0.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0])
 }
 
 fn watches() -> Histogram {
-    Histogram::new([0.0, 1.0, 10.0, 100.0, 1000.0, 10000.0])
+    serve::histogram([0.0, 1.0, 10.0, 100.0, 1000.0, 10000.0])
 }
 
 #[derive(Clone)]

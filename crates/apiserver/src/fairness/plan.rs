@@ -37,10 +37,8 @@ impl Plan {
         before: Option<&Self>,
         meters: &FairnessMetrics,
     ) -> Self {
-        let specs: Vec<(&str, Option<&str>, &PriorityLevelConfigurationSpec)> = levels
-            .iter()
-            .filter_map(|level| Some((level.metadata.name.as_deref()?, level.metadata.uid.as_deref(), level.spec.as_ref()?)))
-            .collect();
+        let specs: Vec<(&str, Option<&str>, &PriorityLevelConfigurationSpec)> =
+            levels.iter().filter_map(|level| Some((level.metadata.name.as_deref()?, level.metadata.uid.as_deref(), &level.spec))).collect();
         let shares = shares::divide(seats, specs.iter().map(|(.., spec)| *spec));
         let rank = |((name, uid, spec), share): (&(&str, Option<&str>, &PriorityLevelConfigurationSpec), Share)| {
             let known = before.and_then(|plan| plan.levels.get(*name)).map(|ranked| ranked.level.clone());
@@ -51,12 +49,12 @@ impl Plan {
         let levels: BTreeMap<_, _> = specs.iter().zip(shares).map(rank).collect();
         let mut schemas: Vec<&Arc<FlowSchema>> = schemas.iter().collect();
         schemas.sort_by_key(|schema| {
-            let (name, spec) = (schema.metadata.name.as_deref().unwrap_or_default(), schema.spec.as_ref());
-            (name == CATCH_ALL, Reverse(name == EXEMPT), spec.and_then(|spec| spec.matching_precedence), name.to_owned())
+            let (name, spec) = (schema.metadata.name.as_deref().unwrap_or_default(), &schema.spec);
+            (name == CATCH_ALL, Reverse(name == EXEMPT), spec.matching_precedence, name.to_owned())
         });
         // One whose level is missing takes no request.
         let flow = |schema: &Arc<FlowSchema>| {
-            let ranked = levels.get(&schema.spec.as_ref()?.priority_level_configuration.name)?;
+            let ranked = levels.get(&schema.spec.priority_level_configuration.name)?;
             let meters = meters.flow(&ranked.level.name, schema.metadata.name.as_deref()?);
             Some(Arc::new(Flow::new(schema, ranked.level.clone(), ranked.uid.clone(), meters)))
         };
@@ -111,7 +109,7 @@ impl Plan {
 }
 
 fn shape(spec: &PriorityLevelConfigurationSpec) -> Shape {
-    let response = spec.limited.as_ref().and_then(|limited| limited.limit_response.as_ref());
+    let response = spec.limited.as_ref().map(|limited| &limited.limit_response);
     let Some(queuing) = response.and_then(|response| response.queuing.as_ref()) else { return Shape::default() };
     let number = |value: Option<i32>| u32::try_from(value.unwrap_or(0)).unwrap_or(0);
     Shape { queues: number(queuing.queues), hand: number(queuing.hand_size), length: number(queuing.queue_length_limit) as usize }

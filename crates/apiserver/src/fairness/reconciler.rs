@@ -147,7 +147,7 @@ impl Queued {
 
     /// `None`: it is said already.
     fn dangling(&self, flow: &FlowSchema) -> Option<FlowSchemaCondition> {
-        let level = &flow.spec.as_ref()?.priority_level_configuration.name;
+        let level = &flow.spec.priority_level_configuration.name;
         let (status, reason, end) = if self.plan.read().has_level(level) {
             ("False", "Found", "it exists")
         } else {
@@ -157,12 +157,10 @@ impl Queued {
         let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {joint} {end}");
         let mut conditions = flow.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let is_said = conditions.any(|condition| {
-            condition.type_.as_deref() == Some("Dangling")
-                && condition.status.as_deref() == Some(status)
-                && condition.message.as_ref() == Some(&message)
+            condition.type_ == "Dangling" && condition.status.as_deref() == Some(status) && condition.message.as_ref() == Some(&message)
         });
         (!is_said).then(|| FlowSchemaCondition {
-            type_: Some("Dangling".into()),
+            type_: "Dangling".into(),
             status: Some(status.into()),
             reason: Some(reason.into()),
             message: Some(message),

@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn default_levels_share_600_seats_as_upstream() {
         let levels = kinds::rows::flowcontrol::defaults::priority_levels();
-        let shares = divide(600, levels.iter().filter_map(|level| level.spec.as_ref()));
+        let shares = divide(600, levels.iter().map(|level| &level.spec));
         let seen: Vec<_> =
             levels.iter().zip(shares).map(|(level, share)| (level.metadata.name.as_deref().unwrap(), share.nominal, share.least)).collect();
         let expected = [

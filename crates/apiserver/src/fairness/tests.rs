@@ -38,8 +38,8 @@ async fn requests_find_their_flow_schema() {
     check(&user("root", &["system:masters"]), "delete", pods, "exempt");
     check(&user("system:kube-scheduler", &[]), "update", lease, "system-leader-election");
     check(&user("system:kube-scheduler", &[]), "list", lease, "kube-scheduler");
-    check(&account("kube-system:endpoint-controller"), "update", ("", "endpoints", "a"), "endpoint-controller");
-    check(&account("kube-system:x"), "get", ("", "configmaps", "a"), "workload-leader-election");
+    check(&account("kube-system:endpoint-controller"), "update", ("", "endpoints", "a"), "kube-system-service-accounts");
+    check(&account("kube-system:x"), "get", ("", "configmaps", "a"), "kube-system-service-accounts");
     check(&account("kube-system:x"), "list", pods, "kube-system-service-accounts");
     check(&account("a:x"), "list", pods, "service-accounts");
     check(&user("system:node:n", &["system:nodes"]), "patch", ("", "nodes", ""), "system-node-high");

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use api::features::{Features, Gate};
+
 use crate::auth::Attributes;
 use crate::cache::Collection;
 use crate::transport::query::Query;
@@ -11,6 +13,9 @@ const BYTES_PER_SEAT: usize = 100_000;
 /// What a list from the cache holds at once, at most: it is sent piece by piece.
 const FROM_CACHE: usize = 1_000_000;
 const MOST_FOR_LIST: usize = 100;
+/// Without `SizeBasedListCostEstimate`.
+const OBJECTS_PER_SEAT: usize = 100;
+const MOST_BY_COUNT: usize = 10;
 const MOST_FOR_WRITE: usize = 10;
 /// What it costs about to tell one watch of a change: a tenth of what upstream reckons with, which has 10 watches for each seat.
 pub const TELLING_ONE: Duration = Duration::from_micros(50);
@@ -31,13 +36,14 @@ impl Width {
     pub const ONE: Self = Self { seats: 1, after: 0, lingers: Duration::ZERO, watches: None };
 
     /// `most`: the widest that the priority level takes.
-    pub fn of(asked: &Attributes<'_>, query: &Query, collection: &Collection, most: usize) -> Self {
+    pub fn of(asked: &Attributes<'_>, query: &Query, collection: &Collection, most: usize, features: &Features) -> Self {
+        let list = || Self { seats: of_list(asked, query, collection.size(), features).clamp(1, most.min(MOST_FOR_LIST)), ..Self::ONE };
         match asked.verb {
-            "list" => Self { seats: of_list(asked, query, collection.size()).clamp(1, most.min(MOST_FOR_LIST)), ..Self::ONE },
-            "watch" if is_told_all(query) => {
-                Self { seats: of_list(asked, query, collection.size()).clamp(1, most.min(MOST_FOR_LIST)), ..Self::ONE }
+            "list" => list(),
+            "watch" if is_told_all(query) && features.has(Gate::WatchList) => list(),
+            "create" | "update" | "patch" | "delete" | "deletecollection" => {
+                of_write(collection.watches(asked.namespace), most.min(MOST_FOR_WRITE))
             }
-            "create" | "update" | "patch" | "delete" | "deletecollection" => of_write(collection.watches(), most.min(MOST_FOR_WRITE)),
             _ => Self::ONE,
         }
     }
@@ -48,7 +54,7 @@ fn is_told_all(query: &Query) -> bool {
     query.flag("sendInitialEvents") || matches!(query.get("resourceVersion"), None | Some("" | "0"))
 }
 
-fn of_list(asked: &Attributes<'_>, query: &Query, (count, bytes): (usize, usize)) -> usize {
+fn of_list(asked: &Attributes<'_>, query: &Query, (count, bytes): (usize, usize), features: &Features) -> usize {
     let has_pages = query.text("resourceVersion") != Some("0") || query.text("continue").is_some();
     let limit = query.text("limit").and_then(|limit| limit.parse::<usize>().ok());
     let limit = limit.filter(|limit| *limit > 0 && has_pages).unwrap_or(count).min(count);
@@ -56,6 +62,10 @@ fn of_list(asked: &Attributes<'_>, query: &Query, (count, bytes): (usize, usize)
     let is_page = query.text("continue").is_some() || (limit < count && version.is_some());
     let is_exact = is_page || query.text("resourceVersionMatch") == Some("Exact");
     let is_selected = !asked.field_selector.is_empty() || !asked.label_selector.is_empty();
+    if asked.name.is_empty() && !features.has(Gate::SizeBasedListCostEstimate) {
+        let objects = if is_exact { limit + if is_selected { count } else { limit } } else { count };
+        return objects.div_ceil(OBJECTS_PER_SEAT).min(MOST_BY_COUNT);
+    }
     let loaded = if !asked.name.is_empty() {
         1
     } else if is_exact && is_selected {
@@ -87,7 +97,7 @@ mod tests {
         let user = UserInfo::default();
         let check = |query: &str, selector: &str, size: (usize, usize), expected: usize| {
             let asked = Attributes { field_selector: selector, ..Attributes::of_path(&user, "list", "") };
-            assert_eq!(of_list(&asked, &Query::parse(Some(query)), size), expected, "{query} {selector} {size:?}");
+            assert_eq!(of_list(&asked, &Query::parse(Some(query)), size, &Features::default()), expected, "{query} {selector} {size:?}");
         };
         check("", "", (0, 0), 0);
         check("", "", (100, 200_000), 2);
@@ -98,6 +108,8 @@ mod tests {
         check("limit=500&continue=x", "spec.nodeName=a", (30_000, 60_000_000), 300);
         check("limit=50", "", (30_000, 60_000_000), 1);
         check("limit=50&resourceVersion=0", "", (30_000, 60_000_000), 10);
+        let by_count = Features::default().with(Gate::SizeBasedListCostEstimate, false);
+        assert_eq!(of_list(&Attributes::of_path(&user, "list", ""), &Query::default(), (300, 60_000_000), &by_count), 3);
     }
 
     #[test]

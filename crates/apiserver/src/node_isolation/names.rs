@@ -63,7 +63,8 @@ impl ReservedNames {
         }
         added.iter().try_for_each(|ip| self.check_ip(*ip))?;
         // DHCP may reassign the address of an unreachable node, and nodes behind one NAT share an ExternalIP.
-        let nodes = self.objects.list::<Node>(None);
+        let entries = added.iter().flat_map(|ip| self.objects.indexed::<Node>(&ip.to_string()));
+        let nodes: Vec<Node> = entries.filter_map(|entry| self.objects.decode_entry(&entry)).collect();
         for other in nodes.iter().filter(|other| other.metadata.name != new.metadata.name && ready_status(other) != Some("Unknown")) {
             let mut internal = addresses(other).iter().filter(|address| address.type_ == "InternalIP").filter_map(parse);
             if let Some(ip) = internal.find(|ip| added.contains(ip)) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::core::v1::{Namespace, Pod};
+use api::features::Gate;
 use api::meta::v1::{DeleteOptions, ObjectMeta, Status, StatusDetails, Time};
 use api::{Reason, StatusError};
 use bytes::Bytes;
@@ -26,22 +27,11 @@ use crate::transport::negotiate::{Shape, View};
 use crate::transport::response::respond;
 
 const ATTEMPTS: usize = 25;
+/// Concurrent deletes of one deletecollection, which share a sync of the WAL.
+const WORKERS: usize = 16;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning";
-
-/// Kinds that answer with the deleted object instead of a Status (ReturnDeletedObject in upstream's registry).
-fn returns_object(call: &Call) -> bool {
-    const CORE: &[&str] =
-        &["pods", "services", "podtemplates", "resourcequotas", "serviceaccounts", "persistentvolumes", "persistentvolumeclaims"];
-    let info = call.info();
-    match info.group {
-        _ if matches!(call.resource.row, kinds::RowRef::Defined(_)) => false,
-        "" => CORE.contains(&info.resource),
-        "storage.k8s.io" => info.resource != "csistoragecapacities",
-        group => group == "resource.k8s.io",
-    }
-}
 
 pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, StatusError> {
     let options = options(call, bytes)?;
@@ -53,7 +43,7 @@ pub async fn delete(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, St
         return get::reply(call, if options.orphan_dependents == Some(false) { 202 } else { 200 }, entry).await;
     }
     let Deleted::Gone(entry, uid) = done else { return Err(StatusError::internal("a delete without an outcome")) };
-    if returns_object(call) {
+    if call.info().returns_deleted_object() {
         return get::reply(call, 200, &entry).await;
     }
     let text = |s: &str| (!s.is_empty()).then(|| s.to_owned());
@@ -77,15 +67,17 @@ pub async fn delete_collection(call: &mut Call, bytes: &Bytes) -> Result<Respons
     let options = options(call, bytes)?;
     let dry = call.is_dry_run()? || dry_run(call, options.dry_run.iter().flatten().map(String::as_str))?;
     let found = list::find(call).await?;
-    let shared = &*call;
-    let deletes: Vec<_> = found.entries.iter().map(|entry| delete_one(shared, entry.name(), &options, dry).boxed()).collect();
-    let results: Vec<Result<Deleted, StatusError>> = futures::stream::iter(deletes).buffered(8).collect().await;
-    for result in results {
-        match result {
-            Err(error) if !error.is(Reason::NotFound) => return Err(error),
-            _ => {}
-        }
+    let (call, options, entries) = (&*call, &options, &found.entries);
+    // The future of a delete takes kilobytes, so each is made only when it starts.
+    let mut results =
+        futures::stream::iter(0..entries.len()).map(|at| delete_one(call, entries[at].name(), options, dry).boxed()).buffered(WORKERS);
+    let mut failure = None;
+    while let Some(result) = results.next().await {
+        failure = failure.or(result.err().filter(|error| !error.is(Reason::NotFound)));
+        tokio::task::coop::consume_budget().await;
     }
+    drop(results);
+    failure.map_or(Ok(()), Err)?;
     list::reply(call, found).await
 }
 
@@ -124,6 +116,9 @@ fn options(call: &Call, bytes: &Bytes) -> Result<DeleteOptions, StatusError> {
         options.propagation_policy = call.query.text("propagationPolicy").map(str::to_owned);
         options.orphan_dependents = call.query.has("orphanDependents").then(|| call.query.flag("orphanDependents"));
     }
+    if !call.core.features.has(Gate::AllowUnsafeMalformedObjectDeletion) {
+        options.ignore_store_read_error_with_cluster_breaking_potential = None;
+    }
     check_options(call, &options)?;
     let is_silent = options.propagation_policy.is_none() && options.orphan_dependents.is_none();
     if is_silent && (call.info().group, call.info().resource) == ("batch", "jobs") {
@@ -143,6 +138,7 @@ fn check_options(call: &Call, options: &DeleteOptions) -> Result<(), StatusError
     if let Some(policy) = policy.filter(|p| !matches!(*p, "Foreground" | "Background" | "Orphan")) {
         errors.not_supported(&path, policy, &["Foreground", "Background", "Orphan", "nil"]);
     }
+    undecodable::check_options(call, options, &mut errors);
     if errors.is_empty() { Ok(()) } else { Err(invalid(call, &errors)) }
 }
 
@@ -154,6 +150,9 @@ pub enum Deleted {
 }
 
 async fn run_or_discard(call: &Call, step: Step<'_>, options: &DeleteOptions) -> Result<Deleted, StatusError> {
+    if undecodable::is_forced(options) {
+        return Box::pin(undecodable::force(call, step, options)).await.map(|entry| Deleted::Gone(entry, String::new()));
+    }
     match run(call, step, options).await {
         Err(error) if error.code() == 500 => {
             Box::pin(undecodable::delete(call, step, options)).await?.map(|entry| Deleted::Gone(entry, String::new())).ok_or(error)
@@ -320,7 +319,7 @@ fn plan(call: &Call, object: &dyn Object, options: &DeleteOptions) -> Plan {
         let is_known = object.meta().deletion_timestamp.is_some() && (is_over(object) || call.user.is_in("system:nodes"));
         return if grace.is_none() || is_known { Plan::Remove } else { Plan::MarkAndRemove(marked) };
     }
-    let unchanged = marked.to_value() == object.to_value();
+    let unchanged = marked.meta() == object.meta() && marked.to_value() == object.to_value();
     if unchanged { Plan::Wait } else { Plan::Mark(marked) }
 }
 

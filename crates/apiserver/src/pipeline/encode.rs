@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::undecodable;
 use crate::cache::{Encoding, Entry, Packed};
+use crate::node_isolation::NodeView;
 use crate::table::Resource;
 use crate::transport::negotiate::{Include, Media, Shape, View};
 
@@ -29,6 +30,12 @@ fn cached(
         (None, Some(collection)) => collection.keep(entry, key, make()?),
         (None, None) => Arc::new(Bytes::from(make()?).into()),
     })
+}
+
+/// The entry as nodes other than its own see it.
+pub fn redacted(resource: &Resource, entry: &Entry) -> Result<Entry, StatusError> {
+    let json = cached(resource, entry, Encoding::Redacted, || NodeView::redact(resource.info(), entry))?;
+    Entry::written(&entry.key, entry.revision, json.bytes()).map_err(StatusError::internal)
 }
 
 /// The whole object as JSON in the row's own version.
@@ -74,7 +81,7 @@ pub fn kept_message(resource: &Resource, entry: &Entry, view: View) -> Option<Ar
 pub fn message(resource: &Resource, entry: &Entry, view: View) -> Result<Arc<Packed>, StatusError> {
     cached(resource, entry, protobuf_encoding(view), || {
         let message = if view.shape == Shape::Metadata {
-            let mut json = Vec::new();
+            let mut json = Vec::with_capacity(entry.json_len());
             entry.write_metadata(&mut json);
             kinds::proto::metadata_message(&json)
         } else {

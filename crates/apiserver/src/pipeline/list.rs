@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
+use api::features::Gate;
 use api::{Reason, StatusError};
 use bytes::Bytes;
-use http::header::{CONTENT_ENCODING, VARY};
 use http::{HeaderValue, Response};
 use store::{KeyRange, Kv, KvError, RangeRequest};
 
 use super::call::Call;
 use super::convert;
-use super::encode::ListMeta;
+use super::encode::{self, ListMeta};
 use super::pieces::Pieces;
 use super::select::{self, Continue, Match, Selection};
-use crate::cache::{Collection, Entry, store_error, too_large};
-use crate::node_isolation::NodeView;
+use crate::cache::{Collection, Entry, Page, Search, store_error, too_large};
 use crate::transport::body::Body;
+use crate::transport::gzip;
 use crate::transport::negotiate::Shape;
 use crate::transport::response::respond;
 
@@ -34,7 +34,7 @@ pub async fn list(call: &Call) -> Result<Response<Body>, StatusError> {
     let mut found = find_selected(call, &selection).await?;
     for entry in &mut found.entries {
         if selection.redacts(entry) {
-            *entry = Arc::new(NodeView::redact(entry)?);
+            *entry = Arc::new(encode::redacted(&call.resource, entry)?);
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -67,49 +67,54 @@ async fn stored(call: &Call, selection: &Selection) -> Result<Found, StatusError
         if version.is_some_and(|v| v != 0) {
             return Err(StatusError::bad_request("specifying resource version is not allowed when using continue"));
         }
-        let (revision, start) = Continue::decode(token)?;
+        let (revision, start, remaining) = Continue::decode(token)?;
         // Upstream's tokens leave out the namespace of the list.
         let start = if start.starts_with(&selection.prefix) { start } else { format!("{}{start}", selection.prefix) };
-        return at_revision(call, selection, revision.max(0), &start, limit).await;
+        return at_revision(call, selection, revision.max(0), (&start, remaining), limit).await;
     }
     // An informer that gets pages here asks for pages ever after: of the revision that it saw last, from which no watch can begin any more.
     let limit = if version == Some(0) { usize::MAX } else { limit };
     // Pages from a revision on are of just that one, as they always were (GetList in storage/etcd3/store.go).
     let is_exact = matching == Match::Exact || (matching == Match::Unset && limit != usize::MAX);
     if let (true, Some(revision)) = (is_exact, version) {
-        return at_revision(call, selection, revision, &selection.prefix, limit).await;
+        return at_revision(call, selection, revision, (&selection.prefix, None), limit).await;
     }
     match version {
         None => call.source()?.reach_newest().await?,
         Some(revision) => call.source()?.reach(revision).await?,
     }
-    let (core, began) = (&call.core, base::clock::monotonic());
-    let found = from_cache(call, selection, limit)?;
+    let page = current(call, selection, limit).await?;
+    paced(call, selection, page, (&selection.prefix, None)).await
+}
+
+/// The selected entries as the cache has them now.
+pub async fn current(call: &Call, selection: &Selection, limit: usize) -> Result<Page, StatusError> {
+    let (collection, prefix) = (select::collection(call)?, &selection.prefix);
+    readable(collection, |key| key.starts_with(prefix))?;
+    let search = Search { prefix, start: prefix, topic: selection.topic(), keep: &|entry| selection.matches(entry), limit };
+    Ok(collection.search(call.source()?.revision(), &search).await)
+}
+
+/// The first key of a page, and how many objects there are from it on, if that is known.
+type Start<'a> = (&'a str, Option<usize>);
+
+/// Completes a page, after the pause that its user has earned by searching.
+async fn paced(call: &Call, selection: &Selection, page: Page, (start, count): Start<'_>) -> Result<Found, StatusError> {
+    let (core, collection) = (&call.core, select::collection(call)?);
+    let mut meta = ListMeta { revision: page.revision, ..ListMeta::default() };
+    if let Some(last) = page.entries.last().filter(|_| page.has_more) {
+        let count = || count.or_else(|| collection.count_at(page.revision, &selection.prefix, start))?.checked_sub(page.entries.len());
+        let remaining = selection.is_everything().then(count).flatten();
+        meta.next = Some(Continue::encode(page.revision, &last.key, remaining));
+        meta.remaining = remaining.and_then(|count| count.try_into().ok());
+    }
     if call.verb == "list" && core.options.enable_priority_and_fairness && core.metrics.are_writes_under_way() {
-        let pause = core.pace.charge(&call.user.name, began.elapsed());
+        let pause = core.pace.charge(&call.user.name, page.busy);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
     }
-    Ok(found)
-}
-
-fn from_cache(call: &Call, selection: &Selection, limit: usize) -> Result<Found, StatusError> {
-    let collection = select::collection(call)?;
-    readable(collection, |key| key.starts_with(&selection.prefix))?;
-    // Taken first: the list may be newer than it says, never older.
-    let revision = call.source()?.revision();
-    let (entries, more) = collection.list(&selection.prefix, &selection.prefix, |entry| selection.matches(entry), limit);
-    let newest = entries.iter().map(|e| e.revision).max().unwrap_or(0).max(revision);
-    let mut meta = ListMeta { revision: newest, ..ListMeta::default() };
-    if let (true, Some(last)) = (more, entries.last()) {
-        meta.next = Some(Continue::encode(newest, &last.key));
-        if selection.is_everything() {
-            let after = format!("{}\0", last.key);
-            meta.remaining = Some(collection.count(&selection.prefix, &after) as i64);
-        }
-    }
-    Ok(Found { entries, meta })
+    Ok(Found { entries: page.entries, meta })
 }
 
 /// A list that lacks an object would be taken for the truth.
@@ -118,18 +123,19 @@ pub fn readable(collection: &Collection, is_asked: impl Fn(&str) -> bool) -> Res
 }
 
 /// As `from_store`, from the cache if its history covers the revision.
-async fn at_revision(call: &Call, selection: &Selection, revision: i64, start: &str, limit: usize) -> Result<Found, StatusError> {
-    let (collection, source) = (select::collection(call)?, call.source()?);
-    if (1..=source.revision()).contains(&revision)
+async fn at_revision(call: &Call, selection: &Selection, revision: i64, from: Start<'_>, limit: usize) -> Result<Found, StatusError> {
+    let (collection, source, start) = (select::collection(call)?, call.source()?, from.0);
+    let search = Search { prefix: &selection.prefix, start, topic: selection.topic(), keep: &|entry| selection.matches(entry), limit };
+    if (1..=source.revision().max(collection.changed())).contains(&revision)
+        && call.core.features.has(Gate::ListFromCacheSnapshot)
         && call.resource.ended().is_none()
-        && let Some((entries, rest)) = collection.list_at(revision, &selection.prefix, start, |entry| selection.matches(entry), limit)
+        && collection.unreadable(|_| true).is_none()
+        && let Some(page) = collection.search_at(revision, &search).await
     {
         // A compacted revision must expire on every API server alike.
         let probe = RangeRequest::new(KeyRange::one(collection.prefix.clone())).at(revision);
         source.storage.range(probe).await.map_err(|error| range_error(&error, revision, source.revision(), start))?;
-        let next = entries.last().filter(|_| rest > 0).map(|last| Continue::encode(revision, &last.key));
-        let remaining = (rest > 0 && selection.is_everything()).then_some(rest as i64);
-        return Ok(Found { entries, meta: ListMeta { revision, next, remaining } });
+        return paced(call, selection, page, from).await;
     }
     from_store(call, selection, revision, start, limit).await
 }
@@ -151,17 +157,20 @@ async fn from_store(call: &Call, selection: &Selection, revision: i64, start: &s
         let last = page.kvs.last().map(|kv| kv.key.clone());
         let (count, seen) = (page.count, page.kvs.len() as i64);
         for (index, kv) in page.kvs.into_iter().enumerate() {
+            tokio::task::coop::consume_budget().await;
             let key = String::from_utf8_lossy(&kv.key[collection.prefix.len()..]).into_owned();
-            let entry = collection.entry(&key, kv.mod_revision, kv.value);
+            // Sharing the unchanged objects keeps a list of an old revision from holding a second copy of the collection.
+            let cached = collection.get_sound(&key).filter(|cached| cached.revision == kv.mod_revision);
+            let entry = cached.map_or_else(|| collection.entry(&key, kv.mod_revision, kv.value).map(Arc::new), Ok);
             let entry = entry.map_err(|error| StatusError::internal(format!("the object {}{key}: {error}", collection.prefix)))?;
             if !selection.matches(&entry) {
                 continue;
             }
-            entries.push(Arc::new(entry));
+            entries.push(entry);
             let left = count - index as i64 - 1;
             if entries.len() == limit && left > 0 {
                 let remaining = selection.is_everything().then_some(left);
-                let meta = ListMeta { revision: at, next: Some(Continue::encode(at, &key)), remaining };
+                let meta = ListMeta { revision: at, next: Some(Continue::encode(at, &key, None)), remaining };
                 return Ok(Found { entries, meta });
             }
         }
@@ -189,19 +198,16 @@ pub async fn reply(call: &Call, mut found: Found) -> Result<Response<Body>, Stat
         found.entries = convert::ready(&call.core.callouts, &resource, found.entries).await?;
     }
     let content_type = HeaderValue::from_static(view.media.content_type());
-    let size: usize = found.entries.iter().map(|entry| entry.json_len()).sum();
-    let gzip = view.gzip && size >= GZIP_FROM;
-    let mut pieces = Pieces::new(resource, view, &found.meta, found.entries).await?;
-    if size < WHOLE && !gzip {
+    // Only the size of a small list matters.
+    let size = found.entries.iter().try_fold(0, |size, entry| Some(size + entry.json_len()).filter(|size| *size < WHOLE)).unwrap_or(WHOLE);
+    let is_compressed = view.gzip && size >= GZIP_FROM && call.core.features.has(Gate::APIResponseCompression);
+    let pieces = Pieces::new(resource, view, &found.meta, found.entries).await?;
+    if size < WHOLE && !is_compressed {
         return Ok(respond(200, content_type, pieces.whole(size)?));
     }
-    if gzip {
-        pieces.compress();
-    }
-    let mut response = respond(200, content_type, Body::chunks(futures::stream::iter(pieces)));
-    if gzip {
-        response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        response.headers_mut().insert(VARY, HeaderValue::from_static("Accept-Encoding"));
+    let mut response = respond(200, content_type, pieces.into_body(is_compressed));
+    if is_compressed {
+        gzip::declare(response.headers_mut());
     }
     Ok(response)
 }

@@ -1,7 +1,7 @@
 //! The body of a list, made piece by piece as the client reads it: it costs its entries' pointers, not a second copy. Must not choose what is in it.
 
 use std::collections::VecDeque;
-use std::io::Write;
+use std::ops::Range;
 use std::sync::Arc;
 
 use api::StatusError;
@@ -11,17 +11,18 @@ use serde_json::Value;
 
 use super::convert::to_yaml;
 use super::encode::{self, ListMeta};
-use crate::cache::{Entry, Packed};
+use crate::cache::{Entry, Packed, Segments};
 use crate::table::Resource;
-use crate::transport::body::BoxError;
-use crate::transport::negotiate::{Media, Shape, View};
+use crate::transport::body::{Body, BoxError};
+use crate::transport::gzip::{self, Deflated, Gzip};
+use crate::transport::negotiate::{META, Media, Shape, View};
 use crate::transport::pretty::Pretty;
 
 const CHUNK: usize = 64 * 1024;
 /// How much of a list in protobuf is kept from measuring it; what comes after that is encoded once more when it is sent.
 const KEPT: usize = 16 * 1024 * 1024;
-
-type Gzip = flate2::write::GzEncoder<Vec<u8>>;
+/// Other tasks run after so many bytes were encoded: a client that reads fast never makes the list wait.
+const TURN: usize = 4 * CHUNK;
 
 /// How the JSON of the parts becomes what is sent.
 enum Form {
@@ -42,6 +43,8 @@ pub struct Pieces {
     view: View,
     form: Form,
     gzip: Option<Gzip>,
+    /// Bytes since the last pause.
+    encoded: usize,
 }
 
 impl Pieces {
@@ -53,14 +56,9 @@ impl Pieces {
             Media::Yaml => Form::Yaml,
             Media::Protobuf => Form::Protobuf(VecDeque::new()),
         };
-        let mut pieces = Self { head: Bytes::new(), entries, next: 0, is_ended: false, resource, view, form, gzip: None };
+        let mut pieces = Self { head: Bytes::new(), entries, next: 0, is_ended: false, resource, view, form, gzip: None, encoded: 0 };
         pieces.head = pieces.begin(meta).await?.into();
         Ok(pieces)
-    }
-
-    /// From now on the pieces are compressed.
-    pub fn compress(&mut self) {
-        self.gzip = Some(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));
     }
 
     async fn begin(&mut self, meta: &ListMeta) -> Result<Vec<u8>, StatusError> {
@@ -91,7 +89,9 @@ impl Pieces {
         let (mut held, mut head, mut length, mut encoded) = (VecDeque::new(), Vec::new(), 0, 0);
         for (at, entry) in self.entries.iter().enumerate() {
             let size = if let Some(message) = encode::kept_message(&self.resource, entry, self.view) {
-                tokio::task::coop::consume_budget().await;
+                if at % 32 == 0 {
+                    tokio::task::coop::consume_budget().await;
+                }
                 message.len()
             } else {
                 let message = encode::message(&self.resource, entry, self.view)?;
@@ -113,10 +113,10 @@ impl Pieces {
         Ok(head)
     }
 
-    /// Appends items from `at` on until `out` has `limit` bytes. Returns the next one.
-    fn write_items(&mut self, mut at: usize, limit: usize, out: &mut Vec<u8>) -> Result<usize, StatusError> {
-        let mut json = Vec::new();
-        while let Some(entry) = self.entries.get(at).filter(|_| out.len() < limit) {
+    /// Appends items until `out` has `limit` bytes. Returns the next one.
+    fn write_items(&mut self, items: Range<usize>, limit: usize, out: &mut Vec<u8>) -> Result<usize, StatusError> {
+        let (mut json, mut at) = (Vec::new(), items.start);
+        while let Some(entry) = self.entries.get(at).filter(|_| at < items.end && out.len() < limit) {
             let (resource, view) = (&self.resource, self.view);
             let write = |before: Option<u8>, out: &mut Vec<u8>| {
                 out.extend(before);
@@ -135,6 +135,7 @@ impl Pieces {
                     out.extend_from_slice(&to_yaml(&json)?);
                 }
                 Form::Protobuf(held) => {
+                    while held.pop_front_if(|skipped| skipped.0 < at).is_some() {}
                     let message =
                         held.pop_front_if(|held| held.0 == at).map_or_else(|| encode::message(resource, entry, view), |held| Ok(held.1))?;
                     framing::item_head(message.len(), out);
@@ -143,6 +144,7 @@ impl Pieces {
             }
             at += 1;
         }
+        self.encoded += out.len();
         Ok(at)
     }
 
@@ -153,7 +155,7 @@ impl Pieces {
         }
         let mut out = Vec::from(std::mem::take(&mut self.head));
         out.reserve(room);
-        self.next = self.write_items(self.next, limit, &mut out)?;
+        self.next = self.write_items(self.next..usize::MAX, limit, &mut out)?;
         if self.next == self.entries.len() {
             self.is_ended = true;
             match &mut self.form {
@@ -173,32 +175,60 @@ impl Pieces {
     pub fn whole(mut self, room: usize) -> Result<Bytes, StatusError> {
         Ok(self.piece(usize::MAX, room)?.unwrap_or_default())
     }
-}
 
-impl Iterator for Pieces {
-    type Item = Result<Bytes, BoxError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let piece = match self.piece(CHUNK, CHUNK + CHUNK / 4) {
-                Ok(piece) => piece,
-                Err(error) => {
-                    self.is_ended = true;
-                    self.gzip = None;
-                    return Some(Err(error.into()));
-                }
-            };
-            let Some(gzip) = &mut self.gzip else { return piece.map(Ok) };
-            let Some(piece) = piece else {
-                return self.gzip.take().map(|gzip| gzip.finish().map(Bytes::from).map_err(Into::into));
-            };
-            if let Err(error) = gzip.write_all(&piece) {
-                return Some(Err(error.into()));
-            }
-            let packed = std::mem::take(gzip.get_mut());
-            if !packed.is_empty() {
-                return Some(Ok(packed.into()));
-            }
+    /// The next run of items, which an earlier list may have compressed.
+    fn segment(&mut self) -> Result<Arc<Deflated>, BoxError> {
+        let (collection, form) = (self.resource.collection.clone(), (self.resource.id, self.view.shape, self.view.media));
+        let (start, rest) = (self.next, &self.entries[self.next..]);
+        if let Some((kept, length)) = collection.as_ref().and_then(|collection| collection.segments.get(form, rest)) {
+            self.next += length;
+            return Ok(kept);
         }
+        let mut plain = Vec::with_capacity(2 * CHUNK);
+        self.next = self.write_items(start..start + Segments::run_length(rest), usize::MAX, &mut plain)?;
+        let deflated = Arc::new(Deflated::of(&plain)?);
+        if let Some(collection) = collection {
+            collection.segments.insert(form, &self.entries[start..self.next], deflated.clone(), collection.size().1);
+        }
+        Ok(deflated)
+    }
+
+    fn next_deflated(&mut self) -> Result<Option<Arc<Deflated>>, BoxError> {
+        // Table rows have an age.
+        let is_reusable =
+            matches!(self.form, Form::Json | Form::Protobuf(_)) && !matches!(self.view.shape, Shape::Table(_)) && self.view.meta == META;
+        if is_reusable && (1..self.entries.len()).contains(&self.next) {
+            return self.segment().map(Some);
+        }
+        // The first item has no comma, and goes with the head.
+        let limit = if is_reusable { self.head.len() + 1 } else { TURN };
+        Ok(self.piece(limit, limit + CHUNK / 4)?.map(|plain| Deflated::of(&plain)).transpose()?.map(Arc::new))
+    }
+
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, BoxError> {
+        let Some(mut stream) = self.gzip.take() else { return Ok(self.piece(CHUNK, CHUNK + CHUNK / 4)?) };
+        let mut out = Vec::with_capacity(2 * CHUNK);
+        if self.next == 0 {
+            out.extend_from_slice(&gzip::HEADER);
+        }
+        while out.len() < CHUNK && self.encoded < TURN {
+            let Some(part) = self.next_deflated()? else {
+                out.extend_from_slice(&stream.trailer());
+                return Ok(Some(out.into()));
+            };
+            out.extend_from_slice(&stream.append(&part));
+        }
+        self.gzip = Some(stream);
+        Ok(Some(out.into()))
+    }
+
+    pub fn into_body(self, is_compressed: bool) -> Body {
+        Body::chunks(futures::stream::try_unfold(Self { gzip: is_compressed.then(Gzip::default), ..self }, |mut pieces| async move {
+            if pieces.encoded >= TURN {
+                pieces.encoded = 0;
+                tokio::task::yield_now().await;
+            }
+            Ok(pieces.next_chunk()?.map(|chunk| (chunk, pieces)))
+        }))
     }
 }

@@ -4,7 +4,7 @@ use api::selector::{FieldSelector, Selector};
 use api::{FieldErrors, Path, Reason, StatusError};
 
 use super::call::Call;
-use crate::cache::{Collection, Entry, WAKE_FIELDS};
+use crate::cache::{Collection, Entry, NODE_NAME, Topic};
 use crate::node_isolation::NodeView;
 use crate::table::Resource;
 
@@ -16,6 +16,8 @@ pub struct Selection {
     node_view: Option<NodeView>,
     /// Keys begin so: `ns/` or empty.
     pub prefix: String,
+    /// The only key that can match.
+    key: Option<String>,
 }
 
 impl Selection {
@@ -34,7 +36,9 @@ impl Selection {
         }
         let prefix = call.namespace().map(|namespace| format!("{namespace}/")).unwrap_or_default();
         let node_view = call.core.options.auth.node_isolation.as_ref().and_then(|_| NodeView::of(&call.user, call.info()));
-        Ok(Self { labels, fields, node_view, prefix })
+        let name = fields.exact("metadata.name").filter(|_| !prefix.is_empty() || !call.info().is_namespaced());
+        let key = name.map(|name| format!("{prefix}{name}"));
+        Ok(Self { labels, fields, node_view, prefix, key })
     }
 
     /// What of it can be told of stored objects, if that is not all: the fields of a version that a webhook makes are known when it has made it.
@@ -49,9 +53,15 @@ impl Selection {
         self.labels.is_everything() && self.fields.is_empty() && self.node_view.is_none()
     }
 
-    /// The field and value that every selected entry has and by which changes can be told apart.
-    pub fn narrowed(&self) -> Option<(&'static str, &str)> {
-        WAKE_FIELDS.iter().find_map(|field| self.fields.exact(field).map(|value| (*field, value)))
+    /// The narrowest topic that has all selected entries.
+    pub fn topic(&self) -> Topic<'_> {
+        let topics = [
+            self.key.as_deref().map(Topic::Key),
+            self.fields.exact(NODE_NAME).map(Topic::Node),
+            self.fields.exact("metadata.name").map(Topic::Name),
+            self.prefix.strip_suffix('/').map(Topic::Namespace),
+        ];
+        topics.into_iter().flatten().next().unwrap_or(Topic::All)
     }
 
     /// Whether the entry is selected; its place is checked too.
@@ -133,21 +143,24 @@ pub struct Continue {
     v: String,
     rv: i64,
     start: String,
+    /// The previous page's `remainingItemCount`, so that not every page counts again. Other servers ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    remaining: Option<usize>,
 }
 
 const TOKEN_VERSION: &str = "meta.k8s.io/v1";
 
 impl Continue {
     /// `last`: the last key that was sent, below the list's prefix.
-    pub fn encode(revision: i64, last: &str) -> String {
+    pub fn encode(revision: i64, last: &str, remaining: Option<usize>) -> String {
         use base64::Engine;
-        let token = Self { v: TOKEN_VERSION.into(), rv: revision, start: format!("{last}\0") };
+        let token = Self { v: TOKEN_VERSION.into(), rv: revision, start: format!("{last}\0"), remaining };
         let json = serde_json::to_vec(&token).expect("strings and numbers serialize");
         base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(json)
     }
 
-    /// The revision (-1: whatever is newest) and the first key, below the list's prefix.
-    pub fn decode(token: &str) -> Result<(i64, String), StatusError> {
+    /// The revision (-1: whatever is newest), the first key below the list's prefix, and how many objects remain.
+    pub fn decode(token: &str) -> Result<(i64, String, Option<usize>), StatusError> {
         use base64::Engine;
         let bad = |why: String| StatusError::bad_request(format!("continue key is not valid: {why}"));
         let bytes = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|e| bad(e.to_string()))?;
@@ -158,7 +171,7 @@ impl Continue {
         if parsed.rv == 0 || parsed.start.is_empty() || parsed.start.starts_with('/') || parsed.start.contains("/../") {
             return Err(bad("incorrect encoded start resourceVersion or key".into()));
         }
-        Ok((parsed.rv, parsed.start))
+        Ok((parsed.rv, parsed.start, parsed.remaining))
     }
 }
 
@@ -166,7 +179,7 @@ impl Continue {
 pub fn expired(start: &str) -> StatusError {
     let message = "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
     let mut error = StatusError::new(Reason::Expired, message);
-    error.0.metadata.continue_ = Some(Continue::encode(-1, start.strip_suffix('\0').unwrap_or(start)));
+    error.0.metadata.continue_ = Some(Continue::encode(-1, start.strip_suffix('\0').unwrap_or(start), None));
     error
 }
 
@@ -176,7 +189,7 @@ mod tests {
 
     #[test]
     fn tokens_round_trip() {
-        assert_eq!(Continue::decode(&Continue::encode(5, "a/b")).unwrap(), (5, "a/b\0".to_owned()));
+        assert_eq!(Continue::decode(&Continue::encode(5, "a/b", Some(2))).unwrap(), (5, "a/b\0".to_owned(), Some(2)));
         for bad in ["", "x", "e30", "%%%"] {
             assert!(Continue::decode(bad).is_err(), "{bad}");
         }

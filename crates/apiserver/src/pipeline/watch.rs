@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::features::Gate;
 use api::{Reason, StatusError};
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use http::{HeaderValue, Response};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
@@ -13,20 +14,19 @@ use tokio::time::Instant;
 use super::Core;
 use super::call::Call;
 use super::select::{self, Match, Selection};
-use super::{convert, frames, list};
-use crate::cache::{Collection, Entry, Event, EventKind};
+use super::{convert, encode, frames, list};
+use crate::cache::{Collection, Entry, Event, EventKind, Subscription};
 use crate::fairness::TELLING_ONE;
 use crate::metrics::{Counted, Labels};
-use crate::node_isolation::NodeView;
 use crate::table::Resource;
 use crate::transport::body::{Body, BoxError};
+use crate::transport::gzip::{self, Deflated, Gzip};
 use crate::transport::negotiate::{META, Media, Shape, View};
 use crate::transport::response::respond;
 use crate::transport::websocket::{Asked, Message};
 
-const BATCH: usize = 256;
-/// A batch stays in memory until the client has read it.
-const BATCH_BYTES: usize = 1 << 20;
+/// In a compressed watch, smaller chunks are only framed: each watcher would compress every event for itself.
+const COMPRESS_FROM: usize = frames::CHUNK / 2;
 /// Upstream: defaultBookmarkFrequency in storage/cacher/cacher.go.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
@@ -48,7 +48,24 @@ pub async fn watch(call: &Call, websocket: Option<Asked>) -> Result<Response<Bod
         return websocket.answer(&call.core.tasks, protocol.as_deref(), frames.map(move |frame| message(frame, media)));
     }
     let chunks = frames.map_ok(|frames| futures::stream::iter(frames::chunks(frames).map(Ok))).map_err(BoxError::from).try_flatten();
-    Ok(respond(200, HeaderValue::from_static(media.watch_content_type()), Body::chunks(chunks)))
+    let content_type = HeaderValue::from_static(media.watch_content_type());
+    let is_list = call.query.flag("sendInitialEvents") && call.query.flag("allowWatchBookmarks");
+    if !(is_list && call.view.gzip && call.core.features.has(Gate::WatchListCompression)) {
+        return Ok(respond(200, content_type, Body::chunks(chunks)));
+    }
+    let mut response = respond(200, content_type, compressed(chunks));
+    gzip::declare(response.headers_mut());
+    Ok(response)
+}
+
+fn compressed(chunks: impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static) -> Body {
+    let parts = futures::stream::try_unfold(Some((chunks.boxed(), Gzip::default())), |open| async move {
+        let Some((mut chunks, mut stream)) = open else { return Ok(None) };
+        let Some(chunk) = chunks.try_next().await? else { return Ok(Some((stream.trailer(), None))) };
+        let part = if chunk.len() < COMPRESS_FROM { Deflated::stored(&chunk) } else { Deflated::of(&chunk)? };
+        Ok(Some((stream.append(&part), Some((chunks, stream)))))
+    });
+    Body::chunks(futures::stream::iter([Ok(gzip::HEADER)]).chain(parts))
 }
 
 /// An event as a message of its own (HandleWS in apiserver/pkg/endpoints/handlers/watch.go).
@@ -70,11 +87,8 @@ struct Watcher {
     initial: Vec<Arc<Entry>>,
     /// The revision of the bookmark that ends the initial events.
     initial_end: Option<i64>,
-    position: u64,
-    wake: tokio::sync::watch::Receiver<()>,
-    /// Whether every change of the collection wakes it.
-    is_wide: bool,
-    /// When it was last told something.
+    subscription: Subscription,
+    /// When it last sent or gathered events.
     last: Instant,
     bookmarks: bool,
     next_bookmark: Instant,
@@ -105,26 +119,18 @@ impl Watcher {
         }
         let early = selection.before_conversion(&call.resource);
         let (selects_converted, stored) = (early.is_some(), early.as_ref().unwrap_or(&selection));
-        let wake = match stored.narrowed() {
-            Some((field, value)) => collection.subscribe_to(field, value),
-            None => collection.subscribe(),
-        };
         let reached = call.source()?.revision();
         // Without a version, or with 0, a watch begins with what is there, unless it says that it does not want to.
         let from_now = matches!(version, None | Some(0));
-        let (initial, position) = if streaming == Some(true) || (from_now && streaming.is_none()) {
-            list::readable(&collection, |key| key.starts_with(&selection.prefix))?;
-            let (mut initial, position) = collection.snapshot(&selection.prefix, |entry| stored.matches(entry));
-            initial.reverse();
-            (initial, position)
+        let (mut initial, after) = if streaming == Some(true) || (from_now && streaming.is_none()) {
+            list::current(call, stored, usize::MAX).await.map(|page| (page.entries, page.revision))?
         } else {
-            let after = version.filter(|_| !from_now).unwrap_or(reached);
-            (Vec::new(), collection.position_after(after).map_err(|old| too_old(after, old.oldest))?)
+            (Vec::new(), version.filter(|_| !from_now).unwrap_or(reached))
         };
+        let subscription = collection.watch(stored.topic(), after).map_err(|old| too_old(after, old.oldest))?;
+        initial.reverse();
         let now = base::clock::monotonic();
         let deadline = now + timeout(call)?;
-        // The objects may be newer than what was reached when they were read.
-        let newest = initial.iter().map(|entry| entry.revision).max().unwrap_or(0).max(reached);
         let converts = call.resource.converter.is_some() && (selects_converted || !matches!(call.view.shape, Shape::Metadata));
         let mut initial = if converts { convert::ready(&call.core.callouts, &call.resource, initial).await? } else { initial };
         if selects_converted {
@@ -136,18 +142,16 @@ impl Watcher {
             resource: call.resource.clone(),
             collection,
             view: View { pretty: false, ..call.view },
-            initial_end: (streaming == Some(true) && bookmarks).then_some(newest),
+            initial_end: (streaming == Some(true) && bookmarks).then_some(after),
             initial,
-            position,
-            is_wide: stored.narrowed().is_none(),
+            subscription,
             converts,
             selects_converted,
             selection,
-            wake,
             last: now,
             bookmarks,
             next_bookmark: next_bookmark(now, deadline),
-            reached: newest,
+            reached: after,
             deadline,
             headers: true,
             ended: false,
@@ -163,6 +167,7 @@ impl Watcher {
             return None;
         }
         if !self.initial.is_empty() {
+            tokio::task::coop::consume_budget().await;
             return Some(self.initial_frames());
         }
         if let Some(revision) = self.initial_end.take() {
@@ -190,7 +195,7 @@ impl Watcher {
             }
             let timer = if self.bookmarks { self.deadline.min(self.next_bookmark) } else { self.deadline };
             tokio::select! {
-                changed = self.wake.changed() => {
+                changed = self.subscription.wake.changed() => {
                     changed.ok()?;
                     self.gather().await;
                 }
@@ -208,34 +213,27 @@ impl Watcher {
     }
 
     /// Where many follow the same objects, changes that come quickly go out together, or sending would leave the writers no time.
-    async fn gather(&self) {
-        let watches = if self.is_wide { self.collection.watches() } else { 0 };
+    async fn gather(&mut self) {
+        let watches = self.collection.peers(&self.subscription);
         // Twice as long as telling them all takes.
         let pause = TELLING_ONE.saturating_mul(u32::try_from(watches * 2).unwrap_or(u32::MAX)).min(LONGEST_PAUSE);
         // Timers know milliseconds.
         if pause >= Duration::from_millis(1) {
             tokio::time::sleep_until(self.last + pause).await;
+            self.last = base::clock::monotonic();
         }
     }
 
     /// Frames of what happened since. None: nothing that this watch wants, and everything is read.
     async fn advance(&mut self, events: &mut Vec<Arc<Event>>) -> Result<Vec<Bytes>, StatusError> {
-        self.wake.borrow_and_update();
+        self.subscription.wake.borrow_and_update();
         loop {
             let revision = self.core.cache.source(&self.collection).revision();
             // Known before the read, all that came before the end is in it.
             let is_over = self.resource.ended().is_some();
             events.clear();
             let expired = |old: crate::cache::TooOld| too_old(self.reached, old.oldest);
-            self.collection.read(self.position, BATCH, events).map_err(expired)?;
-            let mut bytes = 0;
-            let last = events.iter().position(|event| {
-                bytes += event.entry.json_len();
-                bytes >= BATCH_BYTES
-            });
-            let is_all = last.is_none() && events.len() < BATCH;
-            events.truncate(last.map_or(BATCH, |last| last + 1));
-            self.position += events.len() as u64;
+            let is_all = self.collection.read(&mut self.subscription, events).map_err(expired)?;
             let mut revision = events.last().map_or(revision, |last| last.revision().max(revision));
             // The old schema would prune what the new one has brought: the client gets these from its next watch.
             if let Some(end) = self.resource.ended() {
@@ -259,6 +257,7 @@ impl Watcher {
             if !frames.is_empty() || is_all {
                 return Ok(frames);
             }
+            tokio::task::coop::consume_budget().await;
         }
     }
 
@@ -278,12 +277,13 @@ impl Watcher {
     }
 
     /// The event as this watch sees it: an object that comes into or leaves the selection is added or deleted.
-    fn frame(&mut self, event: &Event) -> Result<Option<Bytes>, StatusError> {
+    fn frame(&mut self, event: &Arc<Event>) -> Result<Option<Bytes>, StatusError> {
         let before = event.before.as_ref().filter(|entry| self.selection.matches(entry));
         let is = event.kind != EventKind::Deleted && self.selection.matches(&event.entry);
         let kind = match (before, is) {
             (None, false) => return Ok(None),
             (None, true) => EventKind::Added,
+            (Some(before), true) if self.is_hidden(event, before) => return Ok(None),
             (Some(_), true) => EventKind::Modified,
             (Some(before), false) if event.kind != EventKind::Deleted => {
                 let gone = before.at(event.revision());
@@ -291,11 +291,19 @@ impl Watcher {
             }
             (Some(_), false) => EventKind::Deleted,
         };
-        if self.headers && matches!(self.view.shape, Shape::Table(_)) || self.view.meta != META {
+        if self.headers && matches!(self.view.shape, Shape::Table(_)) || self.view.meta != META || self.converts {
             return self.encode(kind, &event.entry).map(Some);
         }
         let form = (kind, self.view.shape, self.view.media, self.selection.redacts(&event.entry));
-        event.frame(&self.resource, form, || self.visible_frame(kind, &event.entry, false)).map(Some)
+        let peers = self.collection.peers(&self.subscription);
+        self.collection.frame(event, (self.resource.id, form), peers, || self.visible_frame(kind, &event.entry, false)).map(Some)
+    }
+
+    /// Whether a modification touches only what is redacted for this watcher.
+    fn is_hidden(&self, event: &Event, before: &Entry) -> bool {
+        let visible = |entry| encode::redacted(&self.resource, entry).ok().map(|redacted| redacted.value());
+        let is_same = || visible(before).is_some_and(|before| Some(before) == visible(&event.entry));
+        self.selection.redacts(before) && self.selection.redacts(&event.entry) && *event.is_same_redacted.get_or_init(is_same)
     }
 
     fn encode(&mut self, kind: EventKind, entry: &Entry) -> Result<Bytes, StatusError> {
@@ -304,7 +312,7 @@ impl Watcher {
     }
 
     fn visible_frame(&self, kind: EventKind, entry: &Entry, headers: bool) -> Result<Bytes, StatusError> {
-        let redacted = self.selection.redacts(entry).then(|| NodeView::redact(entry)).transpose()?;
+        let redacted = self.selection.redacts(entry).then(|| encode::redacted(&self.resource, entry)).transpose()?;
         frames::event(&self.resource, kind, redacted.as_ref().unwrap_or(entry), self.view, headers)
     }
 
@@ -315,6 +323,9 @@ impl Watcher {
             let frame = self.encode(EventKind::Added, &entry)?;
             size += frame.len();
             frames.push(frame);
+        }
+        if self.initial.is_empty() {
+            self.initial.shrink_to_fit();
         }
         Ok(frames)
     }
@@ -344,6 +355,10 @@ fn streaming(call: &Call, bookmarks: bool) -> Result<Option<bool>, StatusError> 
     }
     if select::named_match(call)? != Match::NotOlderThan {
         return Err(select::bad_option("resourceVersionMatch", "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"));
+    }
+    if !call.core.features.has(Gate::WatchList) {
+        let cause = "sendInitialEvents is forbidden for watch unless the WatchList feature gate is enabled";
+        return Err(select::bad_option("sendInitialEvents", cause));
     }
     let wanted = call.query.flag("sendInitialEvents");
     if wanted && !bookmarks {

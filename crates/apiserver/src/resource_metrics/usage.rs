@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::points::{self, Of, PodName, Point, RESOLUTION_MS, Track, Used};
+use crate::cache::Entry;
 use crate::pipeline::Core;
 use crate::proxying::forward;
 use crate::transport::body::request_body;
@@ -112,20 +113,20 @@ async fn follow(core: Arc<Core>) {
 }
 
 async fn ask_all(core: &Arc<Core>) {
-    let nodes = core.objects.list::<Node>(None);
+    let nodes = core.objects.entries::<Node>(None, |_| true);
     let name = |node: &Node| node.metadata.name.clone().unwrap_or_default();
     {
         let mut seen = core.usage.seen.lock();
-        let there: Vec<String> = nodes.iter().map(|node| name(node)).collect();
-        seen.nodes.retain(|name, _| there.contains(name));
-        seen.failed.retain(|name, _| there.contains(name));
+        let exists = |name: &str| nodes.binary_search_by(|node| node.name().cmp(name)).is_ok();
+        seen.nodes.retain(|name, _| exists(name));
+        seen.failed.retain(|name, _| exists(name));
     }
-    let reachable = futures::stream::iter(nodes.into_iter().filter(|node| !is_lost(node)));
-    let one = |node: Arc<Node>| async move {
+    let one = |entry: Arc<Entry>| async move {
+        let Some(node) = core.objects.decode_entry::<Node>(&entry).filter(|node| !is_lost(node)) else { return };
         let answer = tokio::time::timeout(TIMEOUT, ask(core, &node)).await;
         core.usage.take(&name(&node), answer.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}"))));
     };
-    reachable.for_each_concurrent(AT_ONCE, one).await;
+    futures::stream::iter(nodes).for_each_concurrent(AT_ONCE, one).await;
 }
 
 /// Whether the node has not been heard of for some time: others need not wait for it.

@@ -4,6 +4,7 @@ mod batched;
 pub mod body;
 mod certificates;
 pub mod edge;
+pub mod gzip;
 pub mod held;
 pub mod negotiate;
 mod own_certificate;

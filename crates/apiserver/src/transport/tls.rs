@@ -109,7 +109,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, slot: Connection, accep
     // Cancelled when the client is to connect anew.
     let (leaves, chance) = (core.stop.child_token(), core.options.connections.goaway_chance);
     let leave = leaves.clone();
-    let limits_unauthenticated = is_h2 && core.options.has_feature("UnauthenticatedHTTP2DOSMitigation");
+    let limits_unauthenticated = is_h2 && core.features.has(api::features::Gate::UnauthenticatedHTTP2DOSMitigation);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         if let Some(certificates) = &certificates {
             request.extensions_mut().insert(certificates.clone());

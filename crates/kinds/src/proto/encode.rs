@@ -161,7 +161,7 @@ fn json_schema(number: u32, schema: &Value, writer: &mut Writer, depth: usize) -
     writer.message(number, |writer| object(super::decode::json_schema_props(), schema, writer, depth + 1))
 }
 
-fn time_message(time: Timestamp, is_micro: bool, writer: &mut Writer) {
+pub(super) fn time_message(time: Timestamp, is_micro: bool, writer: &mut Writer) {
     writer.int(1, time.as_second());
     // Time counts whole seconds.
     let nanos = if is_micro { i64::from(time.subsec_nanosecond()) / 1000 * 1000 } else { 0 };

@@ -72,6 +72,15 @@ impl Transcoder<'_> {
         match (shape, from.peek()?) {
             (Shape::String, b'"') => self.out.text(number, &from.text()?),
             (Shape::Int32 | Shape::Int64, b'0'..=b'9') => self.out.int(number, from.jump()?.parse().ok()?),
+            (Shape::Bool, first @ (b't' | b'f')) => from.jump().map(|_| self.out.bool(number, first == b't'))?,
+            (Shape::Type(id), b'"') if matches!(id.facts().special, Special::Quantity | Special::Time | Special::MicroTime) => {
+                let (message, text) = (self.out.open(number), from.text()?);
+                match id.facts().special {
+                    Special::Quantity => self.out.text(1, &text),
+                    special => encode::time_message(text.parse().ok()?, matches!(special, Special::MicroTime), self.out),
+                }
+                self.out.close(message);
+            }
             (Shape::Type(id), b'{') if matches!(id.facts().special, Special::None | Special::FieldsV1) => {
                 let message = self.out.open(number);
                 match id.facts().special {

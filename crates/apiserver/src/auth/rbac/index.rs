@@ -101,6 +101,10 @@ impl Index {
         self.namespaces.get(namespace).map(|local| local.mark)
     }
 
+    pub fn remove_namespace(&mut self, namespace: &str) {
+        self.namespaces.remove(namespace);
+    }
+
     pub fn retain_namespaces(&mut self, is_kept: impl Fn(&str) -> bool) {
         self.namespaces.retain(|name, _| is_kept(name));
     }

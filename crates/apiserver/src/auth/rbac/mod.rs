@@ -69,29 +69,40 @@ impl Rbac {
         if let Some(index) = fresh(version) {
             return index;
         }
-        let (before, index) = self.current.read().clone();
+        // Taken out, so that it can be changed in place. Others find no match and wait.
+        let (before, index) = std::mem::replace(&mut *self.current.write(), ([-1; 4], Arc::default()));
         // Bindings hold the rules of their roles: after a change of a ClusterRole nothing is kept.
         let has_same_roles = before[0] == version[0];
-        let mut index = if has_same_roles { Index::clone(&index) } else { Index::new(&self.objects.list(None)) };
+        let mut index = if has_same_roles { Arc::unwrap_or_clone(index) } else { Index::new(&self.objects.list(None)) };
         if !has_same_roles || before[2] != version[2] {
             index.set_cluster_bindings(&self.objects.list(None));
         }
-        self.renew_namespaces(&mut index);
+        let changed = |kind: usize| match &self.kinds[kind] {
+            Some(collection) if before[kind] != version[kind] => collection.changed_namespaces(before[kind]),
+            _ => Some(Default::default()),
+        };
+        match changed(1).zip(changed(3)).filter(|_| has_same_roles) {
+            Some((roles, bindings)) => roles.union(&bindings).for_each(|namespace| self.renew_namespaces(&mut index, Some(namespace))),
+            None => self.renew_namespaces(&mut index, None),
+        }
         let index = Arc::new(index);
         *self.current.write() = (version, index.clone());
         index
     }
 
     /// Every request waits for this, so only namespaces with a change are read again.
-    fn renew_namespaces(&self, index: &mut Index) {
-        let all = [self.objects.entries::<Role>(None, |_| true), self.objects.entries::<RoleBinding>(None, |_| true)];
+    fn renew_namespaces(&self, index: &mut Index, only: Option<&str>) {
+        let all = [self.objects.entries::<Role>(only, |_| true), self.objects.entries::<RoleBinding>(only, |_| true)];
         let mut namespaces: HashMap<&str, [Vec<&Entry>; 2]> = HashMap::new();
         for (kind, entries) in all.iter().enumerate() {
             for entry in entries {
                 namespaces.entry(entry.namespace().unwrap_or_default()).or_default()[kind].push(entry);
             }
         }
-        index.retain_namespaces(|name| namespaces.contains_key(name));
+        match only {
+            Some(namespace) => index.remove_namespace(namespace),
+            None => index.retain_namespaces(|name| namespaces.contains_key(name)),
+        }
         for (name, entries) in &namespaces {
             let mark = entries.each_ref().map(|list| (list.iter().map(|entry| entry.revision).max().unwrap_or(0), list.len()));
             if index.mark(name) != Some(mark) {
