@@ -59,7 +59,4 @@ pub const IGNORED: Flags = &[
     ("vmodule", &[""], VARIABLE),
 ];
 
-pub const REFUSED: Flags = &[
-    ("emulated-version", &["1.36", "kube=1.36"], "only v1.36 is supported"),
-    ("tls-sni-cert-key", &[], "the endpoints have one certificate, that of --tls-cert-file"),
-];
+pub const REFUSED: Flags = &[("tls-sni-cert-key", &[], "the endpoints have one certificate, that of --tls-cert-file")];

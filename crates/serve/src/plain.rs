@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use http::HeaderMap;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -31,11 +32,7 @@ pub fn not_found() -> Answer {
 
 /// What a scraper gets.
 pub fn metrics(registry: &Registry) -> Answer {
-    let mut encoded = String::new();
-    match prometheus_client::encoding::text::encode(&mut encoded, registry) {
-        Ok(()) => text(200, base::scrape::CONTENT_TYPE, crate::page(&encoded)),
-        Err(error) => text(500, PLAIN, error.to_string()),
-    }
+    crate::Exposition::default().respond(|page| page.add_registry(registry).and_then(|()| page.add_process()))
 }
 
 pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
@@ -52,10 +49,17 @@ pub type Filter = Box<dyn Fn(SocketAddr) -> bool + Send + Sync>;
 
 /// Like [`serve`], but disconnects other clients.
 pub fn serve_to(listener: TcpListener, handler: Handler, allows: Filter) -> base::Boxed<'static, ()> {
+    serve_with_headers(listener, Arc::new(move |path: &str, _: &HeaderMap| handler(path)), allows)
+}
+
+pub type HeaderHandler = Arc<dyn Fn(&str, &HeaderMap) -> Answer + Send + Sync>;
+
+/// Like [`serve_to`], for pages that negotiate their format.
+pub fn serve_with_headers(listener: TcpListener, handler: HeaderHandler, allows: Filter) -> base::Boxed<'static, ()> {
     Box::pin(accept(listener, handler, allows))
 }
 
-async fn accept(listener: TcpListener, handler: Handler, allows: Filter) {
+async fn accept(listener: TcpListener, handler: HeaderHandler, allows: Filter) {
     loop {
         let (stream, from, connection) = connections::Pool::shared().accept(&listener).await;
         if !allows(from) {
@@ -64,7 +68,7 @@ async fn accept(listener: TcpListener, handler: Handler, allows: Filter) {
         let (handler, requests) = (handler.clone(), connection.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let _active = requests.activate();
-            let answer = handler(request.uri().path());
+            let answer = handler(request.uri().path(), request.headers());
             async move { Ok::<_, Infallible>(answer) }
         });
         tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! `/healthz`, `/livez`, `/readyz` for everybody and `/metrics` for who may read it, over TLS with a certificate that is given or made at start, as upstream's. Must serve
+//! `/healthz`, `/livez`, `/readyz` for everybody and `/metrics`, `/flagz` and `/statusz` for authorized clients, over TLS with a certificate that is given or made at start, as upstream's. Must serve
 //! nothing else.
 
 use std::convert::Infallible;
@@ -13,7 +13,7 @@ use base::scrape::{Family, Kind};
 use bytes::Bytes;
 use client::Client;
 use connections::{Connection, Pool};
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -24,8 +24,8 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use crate::delegated;
 use crate::flags::CertificateFiles;
+use crate::{Diagnostics, Exposition, delegated};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,23 +45,18 @@ pub enum Page {
     PodResources,
 }
 
-/// Makes the text of a page.
-pub type Metrics = Arc<dyn Fn(Page) -> Result<String, std::fmt::Error> + Send + Sync>;
+/// Collects the metrics of a page.
+pub type Metrics = Arc<dyn Fn(Page, &mut Exposition) -> std::fmt::Result + Send + Sync>;
 
 pub fn metrics_of(registry: Registry) -> Metrics {
-    Arc::new(move |page| {
-        let mut encoded = String::new();
-        if page == Page::Component {
-            prometheus_client::encoding::text::encode(&mut encoded, &registry)?;
-        }
-        Ok(encoded)
-    })
+    Arc::new(move |page, exposition| if page == Page::Component { exposition.add_registry(&registry) } else { Ok(()) })
 }
 
 /// What the server answers from.
 #[derive(Clone)]
 pub struct Secure {
     pub metrics: Metrics,
+    pub diagnostics: Diagnostics,
     /// Asked about bearer tokens.
     pub client: Client,
     pub certificate: CertificateFiles,
@@ -115,8 +110,7 @@ impl Secure {
             let (server, chain, active) = (self.clone(), chain.clone(), connection.activate());
             async move {
                 let _active = active;
-                let token = delegated::bearer_token(request.headers());
-                Ok::<_, Infallible>(server.answer(request.uri().path(), &chain, token).await)
+                Ok::<_, Infallible>(server.answer(request.uri().path(), &chain, request.headers()).await)
             }
         });
         let mut builder = hyper::server::conn::http1::Builder::new();
@@ -126,22 +120,26 @@ impl Secure {
         }
     }
 
-    async fn answer(&self, path: &str, chain: &[CertificateDer<'_>], token: Option<String>) -> Response<Full<Bytes>> {
-        let status = match path {
+    async fn answer(&self, path: &str, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Response<Full<Bytes>> {
+        match path {
             "/healthz" | "/livez" | "/readyz" => return text(StatusCode::OK, "ok"),
-            "/metrics" | "/metrics/slis" | "/metrics/resources" => self.authorize(path, chain, token).await,
-            _ => return text(StatusCode::NOT_FOUND, "404 page not found"),
-        };
-        let page = match path {
-            _ if status != StatusCode::OK => return text(status, status.canonical_reason().unwrap_or_default()),
-            "/metrics" => (self.metrics)(Page::Component).map(|encoded| crate::page(&encoded)),
-            "/metrics/resources" => (self.metrics)(Page::PodResources),
-            _ => {
+            "/metrics" | "/metrics/slis" | "/metrics/resources" => {}
+            _ if self.diagnostics.paths().any(|enabled| enabled == path) => {}
+            _ => return crate::plain::not_found(),
+        }
+        let status = self.authorize(path, chain, delegated::bearer_token(headers)).await;
+        match path {
+            _ if status != StatusCode::OK => text(status, status.canonical_reason().unwrap_or_default()),
+            "/metrics" => self.diagnostics.metrics(headers, |page| (self.metrics)(Page::Component, page)),
+            "/metrics/resources" => Exposition::default().respond(|page| (self.metrics)(Page::PodResources, page)),
+            "/metrics/slis" => {
                 let ping = [("name", "ping"), ("type", "healthz")];
-                Ok(Family::single("kubernetes_healthcheck", Kind::GAUGE, "1 for checks that pass", &ping, 1.0))
+                text(status, Family::single("kubernetes_healthcheck", Kind::GAUGE, "1 for checks that pass", &ping, 1.0))
             }
-        };
-        page.map_or_else(|_| text(StatusCode::INTERNAL_SERVER_ERROR, "metrics are unavailable; see the log"), |page| text(status, page))
+            _ => {
+                self.diagnostics.page(path, headers, &["/healthz", "/livez", "/metrics", "/readyz"]).unwrap_or_else(crate::plain::not_found)
+            }
+        }
     }
 
     async fn authorize(&self, path: &str, chain: &[CertificateDer<'_>], token: Option<String>) -> StatusCode {
@@ -178,28 +176,35 @@ mod tests {
 
     use super::*;
 
+    fn server(script: &Script) -> Secure {
+        let diagnostics = Diagnostics::new("test", api::features::Features::default(), [].into());
+        Secure { metrics: Arc::new(|_, _| Ok(())), diagnostics, client: script.client(), certificate: CertificateFiles::default() }
+    }
+
     #[tokio::test]
     async fn metrics_need_a_token_that_may() {
         let review = |ok: bool| json!({"spec": {}, "status": {"authenticated": ok, "user": {"username": "prometheus"}}}).to_string();
         let access = |ok: bool| json!({"spec": {}, "status": {"allowed": ok}}).to_string();
         let script = Script::new([review(false), review(true), access(false), review(true), access(true), review(true), access(true)]);
-        let server = Secure { metrics: Arc::new(|_| Ok(String::new())), client: script.client(), certificate: CertificateFiles::default() };
+        let server = server(&script);
+        let token = HeaderMap::from_iter([(header::AUTHORIZATION, "Bearer token".parse().unwrap())]);
+        assert_eq!(server.answer("/flagz", &[], &HeaderMap::new()).await.status(), StatusCode::FORBIDDEN);
         let mut codes = vec![
-            server.answer("/healthz", &[], None).await.status().as_u16(),
-            server.answer("/metrics", &[], None).await.status().as_u16(),
+            server.answer("/healthz", &[], &HeaderMap::new()).await.status().as_u16(),
+            server.answer("/metrics", &[], &HeaderMap::new()).await.status().as_u16(),
         ];
         for _ in 0..3 {
-            codes.push(server.answer("/metrics", &[], Some("token".into())).await.status().as_u16());
+            codes.push(server.answer("/metrics", &[], &token).await.status().as_u16());
         }
         assert_eq!(codes, [200, 403, 401, 403, 200]);
-        assert_eq!(server.answer("/metrics/slis", &[], Some("token".into())).await.status(), StatusCode::OK);
-        assert_eq!(server.answer("/other", &[], None).await.status(), StatusCode::NOT_FOUND);
+        assert_eq!(server.answer("/metrics/slis", &[], &token).await.status(), StatusCode::OK);
+        assert_eq!(server.answer("/other", &[], &HeaderMap::new()).await.status(), StatusCode::NOT_FOUND);
     }
 
     #[tokio::test]
     async fn serves_over_tls() {
         let (script, tasks) = (Script::new([]), Tasks::new());
-        let server = Secure { metrics: Arc::new(|_| Ok(String::new())), client: script.client(), certificate: CertificateFiles::default() };
+        let server = server(&script);
         let address = server.start(([127, 0, 0, 1], 0).into(), "test", &tasks).await.expect("it listens");
         assert_ne!(address.port(), 0);
         let stream = TcpStream::connect(address).await.expect("it takes connections");
