@@ -77,9 +77,10 @@ impl Issuer {
     }
 
     async fn start(&self, tasks: &base::Tasks) {
+        let jwks = format!("{}/keys", self.url.replace("accounts.google.com", &format!("{}/realm", self.address)));
         let (url, keys, groups) = (self.url.clone(), self.keys.clone(), self.groups.clone());
         let answer: Arc<Answer> = Arc::new(move |path, _| match path {
-            "/realm/.well-known/openid-configuration" => (200, json!({"issuer": url, "jwks_uri": format!("{url}/keys")})),
+            "/realm/.well-known/openid-configuration" => (200, json!({"issuer": url, "jwks_uri": jwks})),
             "/realm/keys" => (302, json!("moved/keys")),
             "/realm/moved/keys" => (200, json!({"keys": *keys.lock()})),
             "/realm/groups" => (200, json!(*groups.lock())),
@@ -472,4 +473,40 @@ async fn an_issuer_behind_a_proxy() {
     .await;
     crate::server::until("the token is accepted", async || server.who(&token).await.is_ok()).await;
     outbound::Environment::inherited().install();
+}
+
+#[tokio::test]
+async fn googles_issuer_escaped_claims_and_replaced_keys() {
+    let (mut issuer, tasks) = (Issuer::new().await, base::Tasks::new());
+    // Discovery and keys stay on loopback.
+    let discovery =
+        format!("{}/.well-known/openid-configuration", std::mem::replace(&mut issuer.url, "https://accounts.google.com".into()));
+    let key = issuer.signing();
+    issuer.start(&tasks).await;
+    let jwt = json!({"issuer": {"url": issuer.url, "discoveryURL": discovery, "audiences": ["kubernetes"], "certificateAuthority": issuer.ca},
+        "claimMappings": {"username": {"expression": "claims.kubernetes__dot__io.user__dash__name"}}});
+    let server = server(|options, folder| {
+        let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": [jwt]});
+        std::fs::write(folder.join("auth.json"), file.to_string()).unwrap();
+        options.auth.authentication_config = Some(folder.join("auth.json"));
+    });
+    let server = server.await;
+    let name = async |key: &SigningKey, iss: &str| {
+        server.who(&issuer.token(key, json!({"iss": iss, "kubernetes.io": {"user-name": "jo"}}))).await.map(|(name, _)| name)
+    };
+    assert_eq!(name(&key, "accounts.google.com").await, Ok("jo".into()));
+    assert_eq!(name(&key, "http://accounts.google.com").await, Err(401));
+    let key_set = async || server.0.page("/metrics").await.1.lines().find(|line| line.contains("key_set_info{")).unwrap().to_owned();
+    let before = key_set().await;
+
+    // The server learns the old key under the ID of the next one.
+    let (next, other) = (issuer.signing(), issuer.signing());
+    issuer.keys.lock()[1] = crate::nodes::merged(key.public.to_jwk(), json!({"kid": next.public.id}));
+    crate::server::skip(6).await;
+    assert!(name(&other, &issuer.url).await.is_ok() && name(&next, &issuer.url).await.is_err());
+    issuer.keys.lock()[1] = next.public.to_jwk();
+    crate::server::skip(6).await;
+    assert_eq!(name(&next, &issuer.url).await, Ok("jo".into()));
+    assert_ne!(key_set().await, before);
+    tasks.stop();
 }

@@ -63,7 +63,7 @@ impl Distributed {
             .map_err(|_| "the access token has characters that are invalid in a header".to_owned())?;
         let answer = self.reach.get(&source.endpoint, authorization, LIMIT).await?;
         let token = std::str::from_utf8(&answer).map_err(|_| "the response is not a token")?.trim();
-        let issuer = jws::peek_claims(token).ok_or("the response is not a token")?["iss"].as_str().unwrap_or_default().to_owned();
+        let issuer = super::issuer_of(&jws::peek_claims(token).ok_or("the response is not a token")?).to_owned();
         let verified = self.keys_of(&issuer, tasks)?.verify(token, &self.methods).await?;
         let mut told: Value = serde_json::from_slice(&verified).map_err(|error| error.to_string())?;
         super::check(&told, &self.audiences, clock::now().as_second() as f64)?;

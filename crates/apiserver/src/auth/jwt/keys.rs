@@ -1,6 +1,7 @@
 //! The public keys of an issuer, as its discovery document says where they are (OpenID Connect Discovery, RFC 7517). They are fetched apart from
 //! requests: now and then, and sooner when a token names one that is not known.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION};
 use http::{HeaderValue, Request};
+use parking_lot::Mutex;
 use pki::jws::{self, VerifyingKey};
 use serde::Deserialize;
 use tokio::sync::{Notify, watch};
@@ -41,28 +43,37 @@ struct Set {
 #[derive(Deserialize)]
 struct Jwk {
     kty: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     kid: String,
-    #[serde(default, rename = "use")]
+    #[serde(default, deserialize_with = "nullable", rename = "use")]
     purpose: String,
-    #[serde(default)]
-    alg: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     crv: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     n: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     e: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     x: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     y: String,
+}
+
+/// Some issuers write the fields that do not apply as `null`.
+fn nullable<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+/// For metrics.
+#[derive(Clone, Default)]
+pub struct Fetches {
+    /// Of the last `success` and the last `failure`.
+    pub times: BTreeMap<&'static str, jiff::Timestamp>,
+    pub hash: Option<String>,
 }
 
 struct Key {
     id: String,
-    /// Empty: any method of its kind.
-    method: String,
     key: VerifyingKey,
 }
 
@@ -78,7 +89,7 @@ struct Known {
 #[derive(Deserialize)]
 struct Header {
     alg: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     kid: String,
 }
 
@@ -106,6 +117,7 @@ pub struct Keys {
     reach: Reach,
     known: watch::Sender<Known>,
     wanted: Notify,
+    fetches: Mutex<Fetches>,
 }
 
 impl Keys {
@@ -116,20 +128,26 @@ impl Keys {
             reach,
             known: watch::Sender::default(),
             wanted: Notify::new(),
+            fetches: Mutex::default(),
         }
     }
 
-    async fn get<T: serde::de::DeserializeOwned>(&self, url: &str) -> Result<T, String> {
+    pub fn fetches(&self) -> Fetches {
+        self.fetches.lock().clone()
+    }
+
+    async fn get<T: serde::de::DeserializeOwned>(&self, url: &str) -> Result<(T, Bytes), String> {
         let bytes = self.reach.get(url, None, LIMIT).await?;
-        serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))
+        Ok((serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))?, bytes))
     }
 
     async fn fetch(&self) -> Result<Arc<[Key]>, String> {
-        let discovery: Discovery = self.get(&self.url).await?;
+        let (discovery, _) = self.get::<Discovery>(&self.url).await?;
         if discovery.issuer != self.issuer {
             return Err(format!("{} is about issuer {:?}, not {:?}", self.url, discovery.issuer, self.issuer));
         }
-        let set: Set = self.get(&discovery.jwks_uri).await?;
+        let (set, bytes) = self.get::<Set>(&discovery.jwks_uri).await?;
+        self.fetches.lock().hash = Some(crate::metrics::hash_label(&bytes));
         // Keys of other kinds are for others.
         Ok(set.keys.into_iter().filter(|key| key.purpose != "enc").filter_map(|key| key.verifying()).collect())
     }
@@ -141,6 +159,7 @@ impl Keys {
             if let Err(error) = &fetched {
                 tracing::warn!(issuer = self.issuer, error, "cannot fetch a token issuer's keys; keeping the cached ones");
             }
+            self.fetches.lock().times.insert(if fetched.is_ok() { "success" } else { "failure" }, clock::now());
             let wait = if fetched.is_ok() { KEPT } else { LEAST };
             self.known.send_modify(|known| {
                 known.at = Some(clock::monotonic());
@@ -165,8 +184,9 @@ impl Keys {
         let mut seen = self.known.subscribe();
         let known = seen.borrow_and_update().clone();
         if let Some(found) = known.verify(token, &header) {
-            return found;
+            return Ok(found);
         }
+        // An issuer may replace a key without changing its ID, so a wrong signature causes a fetch too.
         // Nobody can make us ask more often than that.
         if known.at.is_some_and(|at| at.elapsed() < LEAST) {
             return Err(known.unknown(&header.kid));
@@ -175,23 +195,21 @@ impl Keys {
         // In time or not, what is known then decides.
         _ = tokio::time::timeout(PATIENCE, seen.changed()).await;
         let known = seen.borrow().clone();
-        known.verify(token, &header).unwrap_or_else(|| Err(known.unknown(&header.kid)))
+        known.verify(token, &header).ok_or_else(|| known.unknown(&header.kid))
     }
 }
 
 impl Known {
-    /// `None`: there is no such key.
-    fn verify(&self, token: &str, header: &Header) -> Option<Result<Vec<u8>, String>> {
-        let mut fitting = self.keys.iter().filter(|key| header.kid.is_empty() || key.id == header.kid).peekable();
-        fitting.peek()?;
-        let verified = fitting.filter(|key| key.method.is_empty() || key.method == header.alg).find_map(|key| {
-            let key = key.key.clone().with_method(&header.alg).ok()?;
-            jws::verify_with(token, &key)
-        });
-        Some(verified.ok_or_else(|| "its signature is wrong".into()))
+    /// As upstream, this ignores a key's own `alg`: the configuration limits the algorithms.
+    fn verify(&self, token: &str, header: &Header) -> Option<Vec<u8>> {
+        let mut fitting = self.keys.iter().filter(|key| header.kid.is_empty() || key.id == header.kid);
+        fitting.find_map(|key| jws::verify_with(token, &key.key.clone().with_method(&header.alg).ok()?))
     }
 
     fn unknown(&self, id: &str) -> String {
+        if self.keys.iter().any(|key| id.is_empty() || key.id == id) {
+            return "its signature is wrong".into();
+        }
         let problem = self.problem.as_ref().map(|problem| format!(", as keys cannot be fetched: {problem}")).unwrap_or_default();
         format!("its key {id:?} is unknown{problem}")
     }
@@ -207,7 +225,7 @@ impl Jwk {
             ("EC", "P-521") => point(P521, 66, &bytes(&self.x)?, &bytes(&self.y)?)?,
             _ => return None,
         };
-        Some(Key { id: self.kid.clone(), method: self.alg.clone(), key: VerifyingKey::from_der(&info).ok()? })
+        Some(Key { id: self.kid.clone(), key: VerifyingKey::from_der(&info).ok()? })
     }
 }
 
@@ -267,14 +285,14 @@ mod tests {
             let signing = SigningKey::from_pem(pem).unwrap().with_method(method).unwrap();
             let token = signing.sign(b"{}").unwrap();
             let mut shown = signing.public.to_jwk();
-            shown["alg"] = "".into();
+            (shown["alg"], shown["use"]) = ("RS256".into(), serde_json::Value::Null);
             let key = serde_json::from_value::<Jwk>(shown).unwrap().verifying().unwrap();
             assert_eq!((&key.id, key.key.to_jwk()["kid"].as_str()), (&signing.public.id, Some(signing.public.id.as_str())), "{method}");
             let known = Known { keys: [key].into(), ..Known::default() };
             let header = |kid: &str| Header { alg: method.into(), kid: kid.into() };
-            assert_eq!(known.verify(&token, &header(&signing.public.id)), Some(Ok(b"{}".to_vec())), "{method}");
+            assert_eq!(known.verify(&token, &header(&signing.public.id)), Some(b"{}".to_vec()), "{method}");
             assert_eq!(known.verify(&token, &header("other")), None);
-            assert!(known.verify(&token, &Header { alg: "RS256".into(), kid: String::new() }).unwrap().is_err());
+            assert!(known.verify(&token, &Header { alg: "RS256".into(), kid: String::new() }).is_none());
         }
         let odd = |kty: &str, crv: &str| {
             serde_json::from_value::<Jwk>(serde_json::json!({"kty": kty, "crv": crv, "x": "AA", "y": "AA"})).unwrap()

@@ -1,5 +1,6 @@
 //! From the claims of a token to a user, and whether that user may come in (apiserver/plugin/pkg/authenticator/token/oidc). Pure.
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use cel::{Field, Type};
@@ -66,14 +67,15 @@ impl Mapping {
             user.extra.insert(CREDENTIAL_ID.into(), vec![format!("JTI={id}")]);
         }
         for (key, expression) in &self.extra {
-            let values = texts(&expression.value(claims, &CLAIMS)?).map_err(|error| format!("extra {key:?}: {error}"))?;
+            let values =
+                texts(&expression.value(&with_escapes(expression, claims), &CLAIMS)?).map_err(|error| format!("extra {key:?}: {error}"))?;
             if !values.is_empty() {
                 user.extra.insert(key.clone(), values);
             }
         }
         let shown = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
         for (expression, message) in &self.user_rules {
-            if !expression.holds(&shown, &USER)? {
+            if !expression.holds(&with_escapes(expression, &shown), &USER)? {
                 return Err(refusal(expression, message));
             }
         }
@@ -88,6 +90,37 @@ impl Mapping {
         }
         let found = self.username.texts(claims).and_then(|texts| only(&texts)).map_err(|error| format!("username: {error}"))?;
         if found.is_empty() { Err("username: it is empty".into()) } else { Ok(found) }
+    }
+}
+
+/// An expression may name the key `a.b` as `a__dot__b`. This adds the aliases that it uses.
+fn with_escapes<'a>(expression: &Expression, value: &'a Value) -> Cow<'a, Value> {
+    let mut value = Cow::Borrowed(value);
+    if expression.source.contains("__") {
+        add_aliases(&expression.source, value.to_mut());
+    }
+    value
+}
+
+fn add_aliases(source: &str, value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| add_aliases(source, item)),
+        Value::Object(fields) => {
+            let alias = |key: &String| kinds::custom::rules::escaped(key).filter(|alias| alias != key && source.contains(alias));
+            // The original gets no nested aliases, or the copies would double at each level.
+            let copy = |(key, field): (&String, &mut Value)| {
+                let Some(alias) = alias(key) else {
+                    add_aliases(source, field);
+                    return None;
+                };
+                let mut field = field.clone();
+                add_aliases(source, &mut field);
+                Some((alias, field))
+            };
+            let aliases: Vec<_> = fields.iter_mut().filter_map(copy).collect();
+            fields.extend(aliases);
+        }
+        _ => {}
     }
 }
 
@@ -117,7 +150,7 @@ impl Source {
                 let found = texts(claims.get(claim).unwrap_or(&Value::Null)).map_err(|error| format!("claim {claim:?}: {error}"))?;
                 Ok(found.into_iter().map(|text| format!("{prefix}{text}")).collect())
             }
-            Self::Expression(expression) => texts(&expression.value(claims, &CLAIMS)?),
+            Self::Expression(expression) => texts(&expression.value(&with_escapes(expression, claims), &CLAIMS)?),
         }
     }
 }
@@ -131,7 +164,7 @@ impl Rule {
                 Some(found) => Err(format!("required claim {claim} value does not match. Got = {found}, want = {value}")),
             },
             Self::Expression { expression, message } => {
-                if expression.holds(claims, &CLAIMS)? {
+                if expression.holds(&with_escapes(expression, claims), &CLAIMS)? {
                     Ok(())
                 } else {
                     Err(refusal(expression, message))

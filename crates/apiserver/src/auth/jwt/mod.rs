@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use api::FieldErrors;
 use base::clock;
+use base::scrape::{Family, Kind, labels};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 
@@ -22,6 +23,7 @@ use super::options::OidcOptions;
 use super::{AuthError, AuthOptions, UserInfo};
 use crate::callouts::{Callouts, Trust};
 use crate::egress::Network;
+use crate::metrics::hash_label;
 use crate::options::file::{self, Living};
 
 const FLAG: &str = "--authentication-config";
@@ -120,7 +122,7 @@ impl Issuers {
             return None;
         }
         let claims = pki::jws::peek_claims(token)?;
-        let issuer = said.issuers.iter().find(|issuer| claims["iss"] == issuer.url)?;
+        let issuer = said.issuers.iter().find(|issuer| issuer_of(&claims) == issuer.url)?;
         // What is said now has tasks of its own.
         let tasks = self.tasks.lock().as_ref().map(|(_, own)| own.clone())?;
         match issuer.user(token, &tasks).await {
@@ -130,6 +132,23 @@ impl Issuers {
                 None
             }
         }
+    }
+
+    pub fn jwks_metrics(&self, server: &str) -> String {
+        let family =
+            |name, help| Family::new(&format!("apiserver_authentication_jwt_authenticator_jwks_fetch_last_{name}"), Kind::GAUGE, help);
+        let mut times = family("timestamp_seconds", "Time of the last fetch of an issuer's keys, by result");
+        let mut sets = family("key_set_info", "Hash of the key set that was fetched last");
+        for issuer in &self.said.read().issuers {
+            let (hash, fetches) = (hash_label(issuer.url.as_bytes()), issuer.keys.fetches());
+            let with = |name: &str, value: &str| labels(&[("apiserver_id_hash", server), ("jwt_issuer_hash", &hash), (name, value)]);
+            fetches.times.iter().for_each(|(result, time)| times.add(&with("result", result), time.as_second() as f64));
+            fetches.hash.iter().for_each(|hash| sets.add(&with("hash", hash), 1.0));
+        }
+        let mut text = String::new();
+        times.write(&mut text);
+        sets.write(&mut text);
+        text
     }
 
     /// Whether a request to this path needs no name; `None`: the file does not say.
@@ -197,12 +216,25 @@ impl Issuer {
     }
 }
 
+/// Google omits the scheme in some tokens. No other issuer may.
+fn issuer_of(claims: &Value) -> &str {
+    match claims["iss"].as_str().unwrap_or_default() {
+        "accounts.google.com" => "https://accounts.google.com",
+        issuer => issuer,
+    }
+}
+
+/// Some issuers quote their timestamps, and Go's decoder accepts that.
+fn timestamp(claim: &Value) -> Option<f64> {
+    claim.as_f64().or_else(|| serde_json::from_str(claim.as_str()?).ok())
+}
+
 /// Time and audience.
 fn check(claims: &Value, audiences: &[String], now: f64) -> Result<(), String> {
-    if claims["exp"].as_f64().is_none_or(|end| now >= end) {
+    if timestamp(&claims["exp"]).is_none_or(|end| now >= end) {
         return Err("it has expired".into());
     }
-    if claims["nbf"].as_f64().is_some_and(|start| now + LEEWAY_SECONDS < start) {
+    if !claims["nbf"].is_null() && timestamp(&claims["nbf"]).is_none_or(|start| now + LEEWAY_SECONDS < start) {
         return Err("it is not valid yet: is the clock right?".into());
     }
     let is_ours = |value: &Value| value.as_str().is_some_and(|audience| audiences.iter().any(|ours| ours == audience));
@@ -268,6 +300,10 @@ mod tests {
         check(json!({"exp": 1001, "aud": "a"}), "");
         check(json!({"exp": 1001.5, "aud": ["x", "b"], "nbf": 1200}), "");
         check(json!({"exp": 1000, "aud": "a"}), "it has expired");
+        check(json!({"exp": "1001", "aud": "a", "nbf": "900"}), "");
+        check(json!({"exp": "inf", "aud": "a"}), "it has expired");
+        check(json!({"exp": 2000, "aud": "a", "nbf": "1301"}), "it is not valid yet");
+        check(json!({"exp": 2000, "aud": "a", "nbf": "soon"}), "it is not valid yet");
         check(json!({"aud": "a"}), "it has expired");
         check(json!({"exp": 2000, "aud": "a", "nbf": 1301}), "it is not valid yet");
         check(json!({"exp": 2000, "aud": ["x"]}), "it is for [\"x\"]");
