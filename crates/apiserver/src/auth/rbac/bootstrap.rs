@@ -185,7 +185,7 @@ pub async fn bootstrap(client: &Client, objects: &Objects, features: &Features) 
     tokio::try_join!(
         reconcile(objects, |_| Api::all(client.clone()), cluster_roles),
         reconcile(objects, |_| Api::all(client.clone()), defaults::cluster_role_bindings(features)),
-        reconcile(objects, |n| Api::namespaced(client.clone(), &namespace(n)), defaults::roles()),
+        reconcile(objects, |n| Api::namespaced(client.clone(), &namespace(n)), defaults::roles(features)),
         reconcile(objects, |n| Api::namespaced(client.clone(), &namespace(n)), defaults::role_bindings()),
     )?;
     Ok(())

@@ -1,16 +1,18 @@
 //! The default roles of controllers, each bound to the service account of its name in kube-system
 //! (bootstrappolicy/controller_policy.go).
 
-use api::features::Features;
+use api::features::{Features, Gate};
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding};
 
-use super::policy::{EVENTS, READ, Rule, account, cluster_binding, cluster_role, named, on, rules};
+use super::policy::{EVENTS, READ, Rule, account, cluster_binding, cluster_role, enabled, named, on};
+use crate::changes;
 
 const CERTIFICATES: &str = "certificates.k8s.io";
 const STORAGE: &str = "storage.k8s.io";
 const RESOURCE: &str = "resource.k8s.io";
 const NETWORKING: &str = "networking.k8s.io";
 const DISCOVERY: &str = "discovery.k8s.io";
+const SCHEDULING: &str = "scheduling.k8s.io";
 
 const MANAGE: &str = "create delete get list update watch";
 
@@ -107,6 +109,7 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on("get list patch update watch", "core", "persistentvolumes"),
             on("patch update", "core", "persistentvolumeclaims/status"),
             on(READ, "core", "persistentvolumeclaims"),
+            on("get", "core", "services").until(changes::NO_PORTWORX),
             EVENTS,
         ],
     ),
@@ -116,30 +119,6 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on(READ, "core", "pods"),
             on("update", "core", "pods/finalizers"),
             on("create get list watch", "core", "persistentvolumeclaims"),
-            EVENTS,
-        ],
-    ),
-    (
-        "resource-claim-controller",
-        &[
-            on(READ, "core", "pods"),
-            on("update", "core", "pods/finalizers"),
-            on("create delete get list watch", RESOURCE, "resourceclaims"),
-            on("patch update", RESOURCE, "resourceclaims resourceclaims/binding resourceclaims/status"),
-            on("patch update", "core", "pods/status"),
-            EVENTS,
-        ],
-    ),
-    (
-        "device-taint-eviction-controller",
-        &[
-            on("delete get list watch", "core", "pods"),
-            on("patch update", "core", "pods/status"),
-            on(READ, RESOURCE, "resourceclaims"),
-            on(READ, RESOURCE, "resourceslices"),
-            on(READ, RESOURCE, "deviceclasses"),
-            on(READ, RESOURCE, "devicetaintrules"),
-            on("patch update", RESOURCE, "devicetaintrules/status"),
             EVENTS,
         ],
     ),
@@ -164,6 +143,8 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on("update", "batch", "jobs/status"),
             on("update", "batch", "jobs/finalizers"),
             on("create delete list patch watch", "core", "pods"),
+            on("create get list watch", SCHEDULING, "podgroups workloads").gated(Gate::WorkloadWithJob),
+            on("patch update", SCHEDULING, "podgroups workloads").gated(Gate::WorkloadWithJob).since(changes::MUTABLE_GANGS),
             EVENTS,
         ],
     ),
@@ -182,6 +163,7 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on("patch update", "core", "nodes/status"),
             on("patch update", "core", "pods/status"),
             on("delete get list watch", "core", "pods"),
+            on(READ, "coordination.k8s.io", "leases").since(changes::NODE_CONTROLLER_READS_LEASES),
             EVENTS,
         ],
     ),
@@ -195,6 +177,7 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on("create delete get list watch", "core", "pods"),
             on(READ, STORAGE, "storageclasses"),
             on("list watch", "core", "nodes"),
+            on("get", "core", "services").until(changes::NO_PORTWORX),
             EVENTS,
             on("watch", "core", "events"),
         ],
@@ -269,17 +252,16 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             EVENTS,
         ],
     ),
-    ("pvc-protection-controller", &[on("get list update watch", "core", "persistentvolumeclaims"), on(READ, "core", "pods"), EVENTS]),
-    ("pv-protection-controller", &[on("get list update watch", "core", "persistentvolumes"), EVENTS]),
     (
-        "volumeattributesclass-protection-controller",
+        "pvc-protection-controller",
         &[
-            on(READ, "core", "persistentvolumeclaims"),
-            on(READ, "core", "persistentvolumes"),
-            on("get list update watch", STORAGE, "volumeattributesclasses"),
+            on("get list update watch", "core", "persistentvolumeclaims"),
+            on(READ, "core", "pods"),
+            on("update", "core", "persistentvolumeclaims/status").since(changes::PVC_PROTECTION_WRITES_STATUS),
             EVENTS,
         ],
     ),
+    ("pv-protection-controller", &[on("get list update watch", "core", "persistentvolumes"), EVENTS]),
     ("ttl-after-finished-controller", &[on("delete get list watch", "batch", "jobs"), EVENTS]),
     ("root-ca-cert-publisher", &[on("create update", "core", "configmaps"), EVENTS]),
     (
@@ -297,7 +279,52 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on("delete patch", "core", "secrets"),
         ],
     ),
+];
+
+/// Those of controllers that there are with a feature only.
+const GATED: &[(Gate, &str, &[Rule])] = &[
     (
+        Gate::DynamicResourceAllocation,
+        "resource-claim-controller",
+        &[
+            on(READ, "core", "pods"),
+            on("update", "core", "pods/finalizers"),
+            on("create delete get list watch", RESOURCE, "resourceclaims"),
+            on("patch update", RESOURCE, "resourceclaims resourceclaims/status"),
+            on("patch update", "core", "pods/status"),
+            on(READ, SCHEDULING, "podgroups").gated(Gate::DRAWorkloadResourceClaims),
+            on("patch update", SCHEDULING, "podgroups/status").gated(Gate::DRAWorkloadResourceClaims),
+            on("patch update", RESOURCE, "resourceclaims/binding").gated(Gate::DRAResourceClaimGranularStatusAuthorization),
+            EVENTS,
+        ],
+    ),
+    (
+        Gate::DRADeviceTaints,
+        "device-taint-eviction-controller",
+        &[
+            on("delete get list watch", "core", "pods"),
+            on("patch update", "core", "pods/status"),
+            on(READ, RESOURCE, "resourceclaims"),
+            on(READ, RESOURCE, "resourceslices"),
+            on(READ, RESOURCE, "deviceclasses"),
+            on(READ, RESOURCE, "devicetaintrules").until(changes::TAINT_RULES_GATE),
+            on(READ, RESOURCE, "devicetaintrules").gated(Gate::DRADeviceTaintRules),
+            on("patch update", RESOURCE, "devicetaintrules/status").gated(Gate::DRADeviceTaintRules),
+            EVENTS,
+        ],
+    ),
+    (
+        Gate::VolumeAttributesClass,
+        "volumeattributesclass-protection-controller",
+        &[
+            on(READ, "core", "persistentvolumeclaims"),
+            on(READ, "core", "persistentvolumes"),
+            on("get list update watch", STORAGE, "volumeattributesclasses"),
+            EVENTS,
+        ],
+    ),
+    (
+        Gate::SELinuxChangePolicy,
         "selinux-warning-controller",
         &[
             EVENTS,
@@ -307,13 +334,9 @@ const CONTROLLERS: &[(&str, &[Rule])] = &[
             on(READ, STORAGE, "csidrivers"),
         ],
     ),
-];
-
-/// Those of controllers that there are with a feature only.
-const GATED: &[(&str, &str, &[Rule])] = &[
-    ("PodCertificateRequest", "podcertificaterequestcleaner", &[on("delete get list watch", CERTIFICATES, "podcertificaterequests")]),
+    (Gate::PodCertificateRequest, "podcertificaterequestcleaner", &[on("delete get list watch", CERTIFICATES, "podcertificaterequests")]),
     (
-        "ClusterTrustBundle",
+        Gate::ClusterTrustBundle,
         "kube-apiserver-serving-clustertrustbundle-publisher",
         &[
             named("attest", CERTIFICATES, "signers", "kubernetes.io/kube-apiserver-serving"),
@@ -322,54 +345,56 @@ const GATED: &[(&str, &str, &[Rule])] = &[
         ],
     ),
     (
-        "StorageVersionMigrator",
+        Gate::StorageVersionMigrator,
         "storage-version-migrator-controller",
-        &[on("create list patch watch", "*", "*"), on("update", "storagemigration.k8s.io", "storageversionmigrations/status")],
+        &[
+            on("list patch", "*", "*"),
+            on("watch", "*", "*").until(changes::MIGRATOR_WITHOUT_WATCH),
+            on("create", "*", "*").until(changes::MIGRATOR_WITHOUT_CREATE),
+            on("get", "apiextensions.k8s.io", "customresourcedefinitions").since(changes::MIGRATOR_PATCHES_CRDS),
+            on("patch", "apiextensions.k8s.io", "customresourcedefinitions/status").since(changes::MIGRATOR_PATCHES_CRDS),
+            on("update", "storagemigration.k8s.io", "storageversionmigrations/status"),
+        ],
     ),
     (
-        "CoordinatedLeaderElection",
+        Gate::CoordinatedLeaderElection,
         "leader-election-controller",
         &[on("create update", "coordination.k8s.io", "leases"), on("delete update", "coordination.k8s.io", "leasecandidates")],
     ),
     (
-        "GenericWorkload",
+        Gate::GenericWorkload,
         "podgroup-protection-controller",
-        &[on("get list update watch", "scheduling.k8s.io", "podgroups"), on(READ, "core", "pods")],
+        &[
+            on("get list update watch", SCHEDULING, "podgroups").since(changes::POD_GROUPS),
+            on(READ, "core", "pods").since(changes::POD_GROUPS),
+        ],
     ),
     (
-        "DRAResourcePoolStatus",
+        Gate::DRAResourcePoolStatus,
         "resourcepoolstatusrequest-controller",
         &[
             on("delete get list watch", RESOURCE, "resourcepoolstatusrequests"),
             on("patch update", RESOURCE, "resourcepoolstatusrequests/status"),
             on(READ, RESOURCE, "resourceclaims resourceslices"),
+            on(READ, RESOURCE, "devicetaintrules").since(changes::POOL_STATUS_READS_TAINTS),
             EVENTS,
         ],
     ),
     (
-        "StorageVersionAPI",
+        Gate::StorageVersionAPI,
         "storage-version-garbage-collector",
         &[
             on(READ, "coordination.k8s.io", "leases"),
-            on("delete get list watch", "internal.apiserver.k8s.io", "storageversions"),
-            on("get update", "internal.apiserver.k8s.io", "storageversions/status"),
+            on("delete get list patch update watch", "internal.apiserver.k8s.io", "storageversions"),
+            on("get patch update", "internal.apiserver.k8s.io", "storageversions/status"),
         ],
     ),
 ];
 
-/// What a controller may do besides with a feature.
-const MORE: &[(&str, &str, &[Rule])] = &[
-    ("WorkloadWithJob", "job-controller", &[on("create get list watch", "scheduling.k8s.io", "podgroups workloads")]),
-    (
-        "DRAWorkloadResourceClaims",
-        "resource-claim-controller",
-        &[on(READ, "scheduling.k8s.io", "podgroups"), on("patch update", "scheduling.k8s.io", "podgroups/status")],
-    ),
-];
-
-fn with(features: &Features) -> impl Iterator<Item = (&'static str, &'static [Rule])> {
-    let gated = GATED.iter().filter(|(feature, ..)| features.has(feature)).map(|(_, controller, list)| (*controller, *list));
-    CONTROLLERS.iter().copied().chain(gated)
+fn with(features: &Features) -> impl Iterator<Item = (&'static str, Vec<Rule>)> {
+    let gated = GATED.iter().filter(|(gate, ..)| features.has(*gate)).map(|(_, controller, list)| (*controller, *list));
+    let all = CONTROLLERS.iter().copied().chain(gated).map(|(controller, list)| (controller, enabled(list, features)));
+    all.filter(|(_, list)| !list.is_empty())
 }
 
 fn name(controller: &str) -> String {
@@ -377,12 +402,7 @@ fn name(controller: &str) -> String {
 }
 
 pub fn roles(features: &Features) -> impl Iterator<Item = ClusterRole> {
-    with(features).map(|(controller, list)| {
-        let mut role = cluster_role(&name(controller), &[], list);
-        let more = MORE.iter().filter(|(feature, of, _)| *of == controller && features.has(feature));
-        role.rules.get_or_insert_default().extend(more.flat_map(|(.., list)| rules(list)));
-        role
-    })
+    with(features).map(|(controller, list)| cluster_role(&name(controller), &[], &list))
 }
 
 pub fn bindings(features: &Features) -> impl Iterator<Item = ClusterRoleBinding> {

@@ -1,13 +1,14 @@
-//! The default roles and bindings of v1.36, as data (plugin/pkg/auth/authorizer/rbac/bootstrappolicy).
+//! The default roles and bindings of each release, as data (plugin/pkg/auth/authorizer/rbac/bootstrappolicy).
 
-use api::features::Features;
+use api::features::{Features, Gate};
 use api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding};
 
 use super::controllers;
 use super::policy::{
-    EVENTS, READ, READ_UPDATE, READ_WRITE, Rule, WRITE, account, aggregating_role, binding, cluster_binding, cluster_role, group, named,
-    on, role, rules, urls, user,
+    EVENTS, READ, READ_UPDATE, READ_WRITE, Rule, WRITE, account, aggregating_role, binding, cluster_binding, cluster_role, enabled, group,
+    named, on, role, rules, urls, user,
 };
+use crate::changes::{CSI_NODE_STATUS, EVENTS_GROUP_IN_ROLES, LEASE_ONLY_LOCKS, POD_GROUPS, TAINT_RULES_GATE};
 
 const AUTHENTICATION: &str = "authentication.k8s.io";
 const AUTHORIZATION: &str = "authorization.k8s.io";
@@ -17,6 +18,9 @@ const STORAGE: &str = "storage.k8s.io";
 const RESOURCE: &str = "resource.k8s.io";
 const NETWORKING: &str = "networking.k8s.io";
 const DISCOVERY: &str = "discovery.k8s.io";
+const SCHEDULING: &str = "scheduling.k8s.io";
+const LIFECYCLE: &str = "lifecycle.k8s.io";
+const DRA: Gate = Gate::DynamicResourceAllocation;
 
 const REVIEWS: [Rule; 2] = [on("create", AUTHENTICATION, "tokenreviews"), on("create", AUTHORIZATION, "subjectaccessreviews")];
 
@@ -27,7 +31,8 @@ const NODE: &[Rule] = &[
     on("create get list watch", "core", "nodes"),
     on("patch update", "core", "nodes/status"),
     on("patch update", "core", "nodes"),
-    on("create patch update", "core events.k8s.io", "events"),
+    on("create patch update", "core", "events").until(EVENTS_GROUP_IN_ROLES),
+    on("create patch update", "core events.k8s.io", "events").since(EVENTS_GROUP_IN_ROLES),
     on(READ, "core", "pods"),
     on("create delete", "core", "pods"),
     on("patch update", "core", "pods/status"),
@@ -39,18 +44,19 @@ const NODE: &[Rule] = &[
     on("create delete get patch update", COORDINATION, "leases"),
     on("get", STORAGE, "volumeattachments"),
     on("create", "core", "serviceaccounts/token"),
-    on("get", "core", "serviceaccounts"),
     on("get patch update", "core", "persistentvolumeclaims/status"),
     on(READ, STORAGE, "csidrivers"),
     on("create delete get patch update", STORAGE, "csinodes"),
+    on("get patch update", STORAGE, "csinodes/status").gated(Gate::CSIVolumeHealth).since(CSI_NODE_STATUS),
     on(READ, "node.k8s.io", "runtimeclasses"),
-    on("get", RESOURCE, "resourceclaims"),
-    on("deletecollection", RESOURCE, "resourceslices"),
-    on(READ, CERTIFICATES, "clustertrustbundles"),
-    on("create get list watch", CERTIFICATES, "podcertificaterequests"),
+    on("get", RESOURCE, "resourceclaims").gated(DRA),
+    on("deletecollection", RESOURCE, "resourceslices").gated(DRA),
+    on(READ, CERTIFICATES, "clustertrustbundles").gated(Gate::ClusterTrustBundle),
+    on("get", "core", "serviceaccounts").gated(Gate::KubeletServiceAccountTokenForCredentialProviders),
+    on("create get list watch", CERTIFICATES, "podcertificaterequests").gated(Gate::PodCertificateRequest),
 ];
 
-/// What the Node authorizer lets every node do, where it does not look closer.
+/// What the Node authorizer lets every node do, where it does not look closer. This covers all releases, because a peer may serve the request.
 pub fn node_rules() -> Vec<PolicyRule> {
     rules(NODE)
 }
@@ -66,7 +72,8 @@ const EDIT: &[Rule] = &[
         "configmaps persistentvolumeclaims replicationcontrollers replicationcontrollers/scale secrets serviceaccounts services services/proxy",
     ),
     on("create", "core", "serviceaccounts/token"),
-    on(WRITE, "core events.k8s.io", "events"),
+    on(WRITE, "core", "events").until(EVENTS_GROUP_IN_ROLES),
+    on(WRITE, "core events.k8s.io", "events").since(EVENTS_GROUP_IN_ROLES),
     on(
         WRITE,
         "apps",
@@ -82,7 +89,10 @@ const EDIT: &[Rule] = &[
     on(WRITE, "policy", "poddisruptionbudgets"),
     on(WRITE, NETWORKING, "ingresses networkpolicies"),
     on(READ_WRITE, COORDINATION, "leases"),
-    on(WRITE, RESOURCE, "resourceclaims resourceclaimtemplates"),
+    on(WRITE, RESOURCE, "resourceclaims resourceclaimtemplates").gated(DRA),
+    on(WRITE, SCHEDULING, "podgroups workloads").gated(Gate::GenericWorkload).since(POD_GROUPS),
+    on(WRITE, SCHEDULING, "compositepodgroups").gated(Gate::CompositePodGroup),
+    on(WRITE, LIFECYCLE, "evictionrequests").gated(Gate::EvictionRequestAPI),
 ];
 
 const VIEW: &[Rule] = &[
@@ -97,7 +107,8 @@ const VIEW: &[Rule] = &[
         "bindings limitranges namespaces/status pods/log pods/status replicationcontrollers/status resourcequotas resourcequotas/status",
     ),
     on(READ, "core", "namespaces"),
-    on(READ, "core events.k8s.io", "events"),
+    on(READ, "core", "events").until(EVENTS_GROUP_IN_ROLES),
+    on(READ, "core events.k8s.io", "events").since(EVENTS_GROUP_IN_ROLES),
     on(READ, DISCOVERY, "endpointslices"),
     on(
         READ,
@@ -113,7 +124,10 @@ const VIEW: &[Rule] = &[
     ),
     on(READ, "policy", "poddisruptionbudgets poddisruptionbudgets/status"),
     on(READ, NETWORKING, "ingresses ingresses/status networkpolicies"),
-    on(READ, RESOURCE, "resourceclaims resourceclaims/status resourceclaimtemplates"),
+    on(READ, RESOURCE, "resourceclaims resourceclaims/status resourceclaimtemplates").gated(DRA),
+    on(READ, SCHEDULING, "podgroups podgroups/status workloads").gated(Gate::GenericWorkload).since(POD_GROUPS),
+    on(READ, SCHEDULING, "compositepodgroups compositepodgroups/status").gated(Gate::CompositePodGroup),
+    on(READ, LIFECYCLE, "evictionrequests evictions").gated(Gate::EvictionRequestAPI),
 ];
 
 const CONTROLLER_MANAGER: &[Rule] = &[
@@ -151,17 +165,18 @@ const SCHEDULER: &[Rule] = &[
     on(READ, STORAGE, "csidrivers"),
     on(READ, STORAGE, "csistoragecapacities"),
     on(READ, STORAGE, "volumeattachments"),
-    on(READ, RESOURCE, "deviceclasses resourceslices"),
-    on("get list patch update watch", RESOURCE, "resourceclaims"),
-    on("patch update", RESOURCE, "resourceclaims/binding resourceclaims/status"),
-    on("update", "core", "pods/finalizers"),
-];
-
-/// What the scheduler may do besides with a feature.
-const GATED: &[(&str, &[Rule])] = &[
-    ("GenericWorkload", &[on(READ, "scheduling.k8s.io", "podgroups"), on("patch update", "scheduling.k8s.io", "podgroups/status")]),
-    ("DRAExtendedResource", &[on("create delete", RESOURCE, "resourceclaims")]),
-    ("DRADeviceTaintRules", &[on(READ, RESOURCE, "devicetaintrules")]),
+    on(READ, RESOURCE, "deviceclasses resourceslices").gated(DRA),
+    on(READ_UPDATE, RESOURCE, "resourceclaims resourceclaims/status").gated(DRA),
+    on("update", "core", "pods/finalizers").gated(DRA),
+    on("create delete", RESOURCE, "resourceclaims").gated(Gate::DRAExtendedResource),
+    on(READ, RESOURCE, "devicetaintrules").gated(Gate::DRADeviceTaints).until(TAINT_RULES_GATE),
+    on(READ, RESOURCE, "devicetaintrules").gated(Gate::DRADeviceTaintRules),
+    on("patch update", RESOURCE, "resourceclaims/binding").gated(Gate::DRAResourceClaimGranularStatusAuthorization),
+    on(READ, SCHEDULING, "workloads").gated(Gate::GenericWorkload).until(POD_GROUPS),
+    on(READ, SCHEDULING, "podgroups").gated(Gate::GenericWorkload).since(POD_GROUPS),
+    on("patch update", SCHEDULING, "podgroups/status").gated(Gate::GenericWorkload).since(POD_GROUPS),
+    on(READ, SCHEDULING, "compositepodgroups").gated(Gate::CompositePodGroup),
+    on("patch update", SCHEDULING, "compositepodgroups/status").gated(Gate::CompositePodGroup),
 ];
 
 const SMALL: &[(&str, &[Rule])] = &[
@@ -170,8 +185,10 @@ const SMALL: &[(&str, &[Rule])] = &[
     (
         "system:monitoring",
         &[
-            urls("get", "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz"),
+            urls("get", "/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*"),
             on("get", "core", "nodes/metrics"),
+            urls("get", "/flagz").gated(Gate::ComponentFlagz),
+            urls("get", "/statusz").gated(Gate::ComponentStatusz),
         ],
     ),
     (
@@ -190,7 +207,8 @@ const SMALL: &[(&str, &[Rule])] = &[
         &[
             on(READ, "core", "nodes"),
             on("proxy", "core", "nodes"),
-            on("*", "core", "nodes/configz nodes/healthz nodes/log nodes/metrics nodes/pods nodes/proxy nodes/stats"),
+            on("*", "core", "nodes/log nodes/metrics nodes/proxy nodes/stats"),
+            on("*", "core", "nodes/configz nodes/healthz nodes/pods").gated(Gate::KubeletFineGrainedAuthz),
         ],
     ),
     ("system:node-bootstrapper", &[on("create get list watch", CERTIFICATES, "certificatesigningrequests")]),
@@ -263,20 +281,16 @@ pub fn cluster_roles(features: &Features) -> Vec<ClusterRole> {
             &["admin"],
             &[on("create", AUTHORIZATION, "localsubjectaccessreviews"), on(READ_WRITE, "rbac.authorization.k8s.io", "rolebindings roles")],
         ),
-        cluster_role("system:aggregate-to-edit", &["edit"], EDIT),
-        cluster_role("system:aggregate-to-view", &["view"], VIEW),
+        cluster_role("system:aggregate-to-edit", &["edit"], &enabled(EDIT, features)),
+        cluster_role("system:aggregate-to-view", &["view"], &enabled(VIEW, features)),
         // metrics-server brings it: who may see pods may see what they use.
         cluster_role("system:aggregated-metrics-reader", &["admin", "edit", "view"], &[on(READ, "metrics.k8s.io", "nodes pods")]),
     ];
-    roles.extend(SMALL.iter().map(|(name, list)| cluster_role(name, &[], list)));
-    if features.has("ClusterTrustBundle") {
+    roles.extend(SMALL.iter().map(|(name, list)| cluster_role(name, &[], &enabled(list, features))));
+    if features.has(Gate::ClusterTrustBundle) {
         roles.push(cluster_role(BUNDLE_READER, &[], &[on(READ, CERTIFICATES, "clustertrustbundles")]));
     }
     roles.extend(controllers::roles(features));
-    if let Some(scheduler) = roles.iter_mut().find(|role| role.metadata.name.as_deref() == Some("system:kube-scheduler")) {
-        let more = GATED.iter().filter(|(gate, _)| features.has(gate)).flat_map(|(_, list)| rules(list));
-        scheduler.rules.get_or_insert_default().extend(more);
-    }
     roles
 }
 
@@ -296,7 +310,7 @@ pub fn cluster_role_bindings(features: &Features) -> Vec<ClusterRoleBinding> {
         cluster_binding("system:node", vec![]),
         cluster_binding("system:service-account-issuer-discovery", vec![group("system:serviceaccounts")]),
     ];
-    if features.has("ClusterTrustBundle") {
+    if features.has(Gate::ClusterTrustBundle) {
         bindings.push(cluster_binding(BUNDLE_READER, vec![group("system:serviceaccounts")]));
     }
     bindings.extend(controllers::bindings(features));
@@ -307,7 +321,12 @@ const SYSTEM: &str = "kube-system";
 const PUBLIC: &str = "kube-public";
 const ELECTION: Rule = on("create get list update watch", COORDINATION, "leasecandidates leases");
 
-pub fn roles() -> Vec<Role> {
+pub fn roles(features: &Features) -> Vec<Role> {
+    let locking = |name| {
+        let maps =
+            [on("watch", "core", "configmaps"), named("get update", "core", "configmaps", name)].map(|rule| rule.until(LEASE_ONLY_LOCKS));
+        role(SYSTEM, &format!("system::leader-locking-{name}"), &enabled(&[maps[0], maps[1], ELECTION], features))
+    };
     vec![
         role(
             SYSTEM,
@@ -317,8 +336,8 @@ pub fn roles() -> Vec<Role> {
         role(SYSTEM, "system:controller:bootstrap-signer", &[on(READ, "core", "secrets")]),
         role(SYSTEM, "system:controller:cloud-provider", &[on("create get list watch", "core", "configmaps")]),
         role(SYSTEM, "system:controller:token-cleaner", &[on("delete get list watch", "core", "secrets"), EVENTS]),
-        role(SYSTEM, "system::leader-locking-kube-controller-manager", &[ELECTION]),
-        role(SYSTEM, "system::leader-locking-kube-scheduler", &[ELECTION]),
+        locking("kube-controller-manager"),
+        locking("kube-scheduler"),
         role(
             PUBLIC,
             "system:controller:bootstrap-signer",

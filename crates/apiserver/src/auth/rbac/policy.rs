@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use api::features::{Features, Gate};
 use api::meta::v1::{LabelSelector, ObjectMeta};
 use api::rbac::v1::{AggregationRule, ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
+use api::release::Change;
 
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 pub const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
@@ -21,18 +23,21 @@ pub struct Rule {
     resources: &'static str,
     names: &'static str,
     urls: &'static str,
+    gate: Option<Gate>,
+    since: Option<Change>,
+    until: Option<Change>,
 }
 
 pub const fn on(verbs: &'static str, groups: &'static str, resources: &'static str) -> Rule {
-    Rule { verbs, groups, resources, names: "", urls: "" }
+    Rule { verbs, groups, resources, names: "", urls: "", gate: None, since: None, until: None }
 }
 
 pub const fn named(verbs: &'static str, groups: &'static str, resources: &'static str, names: &'static str) -> Rule {
-    Rule { verbs, groups, resources, names, urls: "" }
+    Rule { names, ..on(verbs, groups, resources) }
 }
 
 pub const fn urls(verbs: &'static str, urls: &'static str) -> Rule {
-    Rule { verbs, groups: "", resources: "", names: "", urls }
+    Rule { urls, ..on(verbs, "", "") }
 }
 
 /// What every component that records events needs.
@@ -49,6 +54,18 @@ fn some(text: &str) -> Option<Vec<String>> {
 }
 
 impl Rule {
+    pub const fn gated(self, gate: Gate) -> Self {
+        Self { gate: Some(gate), ..self }
+    }
+
+    pub const fn since(self, change: Change) -> Self {
+        Self { since: Some(change), ..self }
+    }
+
+    pub const fn until(self, change: Change) -> Self {
+        Self { until: Some(change), ..self }
+    }
+
     pub fn to_rule(self) -> PolicyRule {
         PolicyRule {
             verbs: words(self.verbs),
@@ -58,6 +75,16 @@ impl Rule {
             non_resource_urls: some(self.urls),
         }
     }
+}
+
+/// The rules that the release has with these gates.
+pub fn enabled(list: &[Rule], features: &Features) -> Vec<Rule> {
+    let is_enabled = |rule: &Rule| {
+        rule.gate.is_none_or(|gate| features.has(gate))
+            && rule.since.is_none_or(|change| features.includes(change))
+            && rule.until.is_none_or(|change| !features.includes(change))
+    };
+    list.iter().copied().filter(is_enabled).collect()
 }
 
 pub fn rules(list: &[Rule]) -> Vec<PolicyRule> {

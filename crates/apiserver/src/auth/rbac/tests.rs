@@ -15,7 +15,7 @@ fn default_index(extra: Vec<RoleBinding>) -> Index {
     fn arcs<K>(list: Vec<K>) -> Vec<Arc<K>> {
         list.into_iter().map(Arc::new).collect()
     }
-    let mut roles = defaults::roles();
+    let mut roles = defaults::roles(&Default::default());
     roles.push(role("team", "reader", &[on("get list", "core", "configmaps")]));
     let mut index = Index::new(&arcs(defaults::cluster_roles(&Default::default())));
     index.set_cluster_bindings(&arcs(defaults::cluster_role_bindings(&Default::default())));
@@ -125,10 +125,31 @@ fn default_names_are_unique() {
 #[test]
 fn pods_may_read_trust_bundles_where_there_are_any() {
     let has = |gates: &[String]| {
-        let features = api::features::Features::parse(gates).unwrap();
+        let features = api::features::Features::parse(Default::default(), gates).unwrap();
         let is_it = |name: &Option<String>| name.as_deref() == Some("system:cluster-trust-bundle-discovery");
         let role = defaults::cluster_roles(&features).iter().any(|role| is_it(&role.metadata.name));
         (role, defaults::cluster_role_bindings(&features).iter().any(|binding| is_it(&binding.metadata.name)))
     };
     assert_eq!((has(&[]), has(&["ClusterTrustBundle=true".into()])), ((false, false), (true, true)));
+}
+
+#[test]
+fn default_roles_follow_the_release() {
+    use api::features::Features;
+    use api::release::Release;
+    for (role, word, expected) in [
+        ("system:aggregate-to-edit", "events.k8s.io", [false, true, true, true]),
+        ("system:monitoring", "/flagz", [false, false, true, true]),
+        ("system:node", "podcertificaterequests", [false, false, false, true]),
+        ("system:kube-scheduler", "resourceclaims/binding", [false, false, true, true]),
+        ("system:controller:expand-controller", "services", [true, true, false, false]),
+        ("system:controller:device-taint-eviction-controller", "pods", [false, false, true, true]),
+        ("system:controller:node-controller", "leases", [false, false, false, true]),
+    ] {
+        let has = |minor| {
+            let mut roles = defaults::cluster_roles(&Features::of(Release::of(minor))).into_iter();
+            roles.any(|found| found.metadata.name.as_deref() == Some(role) && format!("{:?}", found.rules).contains(word))
+        };
+        assert_eq!([34, 35, 36, 37].map(has), expected, "{role} {word}");
+    }
 }
