@@ -1,7 +1,7 @@
 //! Kernel settings that every pod may have.
 
 /// The kernel keeps these apart for each pod, and they cannot harm another one (pkg/kubelet/sysctl/safe_sysctls.go).
-pub const SAFE: [&str; 12] = [
+pub const SAFE: [&str; 14] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
     "net.ipv4.tcp_syncookies",
@@ -14,4 +14,6 @@ pub const SAFE: [&str; 12] = [
     "net.ipv4.tcp_keepalive_probes",
     "net.ipv4.tcp_rmem",
     "net.ipv4.tcp_wmem",
+    "net.ipv4.tcp_slow_start_after_idle",
+    "net.ipv4.tcp_notsent_lowat",
 ];

@@ -27,8 +27,8 @@ fn granted(claim: &ResourceClaim) -> Option<Path> {
 /// Where the write brings it in. What is there already may stay when the label goes.
 fn brought(request: &AdmissionRequest<'_>) -> Option<Path> {
     match (request.operation, request.get::<ResourceClaim>()) {
-        (Operation::Create, Some(claim)) => asked(&claim.spec),
-        (Operation::Create, None) => asked(&request.get::<ResourceClaimTemplate>()?.spec.spec),
+        (Operation::Create, Some(claim)) => asked(claim.spec.as_ref()?),
+        (Operation::Create, None) => asked(request.get::<ResourceClaimTemplate>()?.spec.as_ref()?.spec.as_ref()?),
         (_, claim) => granted(claim?).filter(|_| request.old().and_then(granted).is_none()),
     }
 }

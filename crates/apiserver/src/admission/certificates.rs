@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
+use api::certificates::v1beta1::PodCertificateRequest;
 use api::meta::v1::Time;
 use api::{FieldErrors, Path, StatusError};
 use base::Boxed;
@@ -57,7 +58,7 @@ macro_rules! with_authorizer {
         }
     )* };
 }
-with_authorizer!(CertificateApproval, CertificateSigning, ClusterTrustBundleAttest);
+with_authorizer!(CertificateApproval, CertificateSigning, ClusterTrustBundleAttest, PodCertificateSigning);
 
 fn is_request(request: &AdmissionRequest<'_>, operation: Operation, subresource: &str) -> bool {
     request.operation == operation
@@ -138,10 +139,43 @@ impl Plugin for ClusterTrustBundleAttest {
             let value = |object: Option<&dyn kinds::Object>| object.map(kinds::Object::to_value).unwrap_or_default();
             let (new, old) = (value(request.new_object()), value(request.old_object()));
             let signer = new["spec"]["signerName"].as_str().unwrap_or_default();
-            if signer.is_empty() || new["spec"] == old["spec"] || may(self.authorizer.as_ref(), request, "attest", signer).await {
+            // Labels decide which pods trust the bundle.
+            let is_unchanged =
+                ["/spec", "/metadata/labels", "/metadata/annotations"].iter().all(|part| new.pointer(part) == old.pointer(part));
+            if signer.is_empty() || is_unchanged || may(self.authorizer.as_ref(), request, "attest", signer).await {
                 return Ok(());
             }
             Err(forbid(request, format!("user not permitted to attest for signerName {signer:?}")))
+        })
+    }
+}
+
+/// Only a signer may issue or deny its pod certificates. Always on: upstream checks this in its storage layer.
+impl Plugin for PodCertificateSigning {
+    fn name(&self) -> &'static str {
+        "PodCertificateSigning"
+    }
+
+    fn group(&self) -> Option<&'static str> {
+        Some(GROUP)
+    }
+
+    fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
+        Box::pin(async move {
+            let (Some(old), Some(new)) = (request.old::<PodCertificateRequest>(), request.get::<PodCertificateRequest>()) else {
+                return Ok(());
+            };
+            let is_unchanged = old.status.clone().unwrap_or_default() == new.status.clone().unwrap_or_default();
+            let (user, signer) = (&request.user.name, &old.spec.signer_name);
+            if is_unchanged || may(self.authorizer.as_ref(), request, "sign", signer).await {
+                return Ok(());
+            }
+            let mut errors = FieldErrors::default();
+            errors.forbidden(
+                &Path::new("spec").child("signerName"),
+                &format!("User {user:?} is not permitted to \"sign\" for signer {signer:?}"),
+            );
+            Err(StatusError::invalid(GROUP, request.info.kind, request.name, &errors))
         })
     }
 }

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
+use api::features::Features;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::manifests::{self, Manifests};
 use super::{
     AdmissionError, AdmissionOptions, event_rate_limit, image_policy, node_selector, pod_security, resource_quota, toleration_restriction,
 };
@@ -27,6 +30,7 @@ pub struct Configuration {
     /// Who we are to webhooks.
     pub mutating: Logins,
     pub validating: Logins,
+    pub manifests: manifests::ByPlugin,
 }
 
 #[derive(Deserialize)]
@@ -60,6 +64,10 @@ struct Images {
     policy: image_policy::Configuration,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoFields {}
+
 fn versioned<T: DeserializeOwned>(value: Value, kind: &str, group: &str, versions: &[&str]) -> Result<T, String> {
     let versions: Vec<String> = versions.iter().map(|version| format!("{group}/{version}")).collect();
     file::of_kind(value, kind, &versions.iter().map(String::as_str).collect::<Vec<_>>())
@@ -75,12 +83,12 @@ fn logins(value: Value) -> Result<Logins, String> {
 }
 
 impl Configuration {
-    pub fn load(options: &AdmissionOptions) -> Result<Self, AdmissionError> {
+    pub fn load(options: &AdmissionOptions, features: &Features) -> Result<Self, AdmissionError> {
         let Some(path) = &options.admission_control_config_file else { return Ok(Self::default()) };
-        Self::read(path).map_err(AdmissionError)
+        Self::read(path, features).map_err(AdmissionError)
     }
 
-    fn read(path: &Path) -> Result<Self, String> {
+    fn read(path: &Path, features: &Features) -> Result<Self, String> {
         let versions = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
         let document: Document = file::load(FLAG, path, "AdmissionConfiguration", &versions)?;
         let mut configuration = Self::default();
@@ -91,7 +99,7 @@ impl Configuration {
                 return Err(wrong("it is configured twice".into()));
             }
             seen.push(entry.name.clone());
-            let value = if entry.path.is_empty() {
+            let mut value = if entry.path.is_empty() {
                 entry.configuration.unwrap_or_default()
             } else {
                 let own = path.parent().unwrap_or(Path::new("")).join(&entry.path);
@@ -99,10 +107,33 @@ impl Configuration {
             };
             // An entry that says nothing is how defaults are asked for.
             if !value.is_null() {
+                configuration.take_manifests(&entry.name, &mut value, features).map_err(wrong)?;
                 configuration.take(&entry.name, value).map_err(wrong)?;
             }
         }
         Ok(configuration)
+    }
+
+    pub fn manifests_of(&self, plugin: &str) -> Arc<Manifests> {
+        self.manifests.get(plugin).cloned().unwrap_or_default()
+    }
+
+    /// Removes `staticManifestsDir` from the configuration of a plugin that supports it, and loads the directory.
+    fn take_manifests(&mut self, plugin: &str, value: &mut Value, features: &Features) -> Result<(), String> {
+        let kinds: &[&str] = match plugin {
+            "MutatingAdmissionWebhook" => &["MutatingWebhookConfiguration"],
+            "ValidatingAdmissionWebhook" => &["ValidatingWebhookConfiguration"],
+            "MutatingAdmissionPolicy" => &["MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding"],
+            "ValidatingAdmissionPolicy" => &["ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"],
+            _ => return Ok(()),
+        };
+        let directory = value.as_object_mut().and_then(|fields| fields.remove("staticManifestsDir")).unwrap_or_default();
+        let directory: Option<String> = serde_json::from_value(directory).map_err(|error| format!("staticManifestsDir: {error}"))?;
+        if let Some(directory) = directory.filter(|directory| !directory.is_empty()) {
+            let manifests = Manifests::load(directory.into(), kinds, features).map_err(|error| error.to_string())?;
+            self.manifests.insert(plugin.into(), Arc::new(manifests));
+        }
+        Ok(())
     }
 
     fn take(&mut self, name: &str, value: Value) -> Result<(), String> {
@@ -140,6 +171,9 @@ impl Configuration {
             }
             "MutatingAdmissionWebhook" => logins(value).map(|logins| self.mutating = logins),
             "ValidatingAdmissionWebhook" => logins(value).map(|logins| self.validating = logins),
+            "MutatingAdmissionPolicy" | "ValidatingAdmissionPolicy" => {
+                versioned::<NoFields>(value, &format!("{name}Configuration"), "apiserver.config.k8s.io", &["v1"]).map(drop)
+            }
             // Believing that its rules hold would be worse than not starting.
             _ => Err("this plugin takes no configuration here".into()),
         }
@@ -158,7 +192,7 @@ mod tests {
         let check = |plugins: &str, expected: Result<(), &str>| {
             let text = format!("apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins: [{plugins}]\n");
             std::fs::write(&path, text).unwrap();
-            match (Configuration::read(&path), expected) {
+            match (Configuration::read(&path, &Features::default()), expected) {
                 (Ok(_), Ok(())) => {}
                 (Err(error), Err(cause)) => assert!(error.contains(cause) && error.starts_with(FLAG), "{plugins}: {error}"),
                 (seen, _) => panic!("{plugins}: {:?}", seen.err()),
@@ -183,7 +217,7 @@ mod tests {
         std::fs::write(folder.path().join("users"), "users: [{name: '*', user: {token: a}}]").unwrap();
         check(&webhooks(&format!("kubeConfigFile: {}/users", folder.path().display())), Ok(()));
         check(&webhooks("kubeConfigFile: /none.yaml"), Err("/none.yaml"));
-        check(&webhooks("staticManifestsDir: /a"), Err("staticManifestsDir is not supported"));
+        check(&webhooks("staticManifestsDir: /a"), Err("requires the ManifestBasedAdmissionControlConfig feature gate"));
         check("{name: PodSecurity}, {name: PodSecurity}", Err("configured twice"));
     }
 }

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock};
 
+use api::features::Features;
 use api::meta::v1::ObjectMeta;
 use codec::Codec;
 use k8s_openapi::Metadata;
@@ -79,11 +80,11 @@ impl Draft {
     }
 
     /// Puts another object in its place, as `json` has it, and fills what that leaves out.
-    pub fn replace(&mut self, json: Value) -> Result<(), DecodeError> {
+    pub fn replace(&mut self, json: Value, features: &Features) -> Result<(), DecodeError> {
         self.object = match &self.form {
             Form::Whole(row) => {
                 let mut object = row.from_value(&json)?;
-                row.default_fields(object.as_mut());
+                row.default_fields(object.as_mut(), features);
                 self.owners = kinds::apply::take_owners(object.as_mut());
                 object
             }
@@ -228,13 +229,13 @@ mod tests {
         let row = kinds::find("apps", "v1", "deployments").unwrap();
         let mut draft = Draft::new(row.into(), "", deployment());
         assert_eq!(draft.json()["spec"]["replicas"], 2);
-        draft.get_mut::<Deployment>().unwrap().spec.as_mut().unwrap().replicas = Some(3);
+        draft.get_mut::<Deployment>().unwrap().spec.replicas = Some(3);
         assert_eq!(draft.json()["spec"]["replicas"], 3);
         let mut other = Value::clone(draft.json());
         other["spec"]["replicas"] = Value::Null;
-        draft.replace(other).unwrap();
-        assert_eq!(draft.get::<Deployment>().unwrap().spec.as_ref().unwrap().replicas, Some(1), "the default");
-        assert!(draft.replace(json!({"spec": 5})).is_err());
+        draft.replace(other, &Features::default()).unwrap();
+        assert_eq!(draft.get::<Deployment>().unwrap().spec.replicas, Some(1), "the default");
+        assert!(draft.replace(json!({"spec": 5}), &Features::default()).is_err());
     }
 
     #[test]
@@ -244,15 +245,15 @@ mod tests {
         let mut scale = Value::clone(draft.json());
         assert_eq!((&scale["kind"], &scale["spec"]["replicas"], &scale["status"]["selector"]), (&json!("Scale"), &json!(2), &json!("a=b")));
         scale["spec"]["replicas"] = 7.into();
-        draft.replace(scale).unwrap();
+        draft.replace(scale, &Features::default()).unwrap();
         let deployment = draft.get::<Deployment>().unwrap();
-        assert_eq!((deployment.spec.as_ref().unwrap().replicas, deployment.metadata.name.as_deref()), (Some(7), Some("a")));
+        assert_eq!((deployment.spec.replicas, deployment.metadata.name.as_deref()), (Some(7), Some("a")));
     }
 
     #[test]
     fn parts_are_their_own_type() {
         let mut draft = Draft::part(Binding::default());
-        draft.replace(json!({"metadata": {"name": "p"}, "target": {"name": "n"}})).unwrap();
+        draft.replace(json!({"metadata": {"name": "p"}, "target": {"name": "n"}}), &Features::default()).unwrap();
         assert_eq!(draft.get::<Binding>().unwrap().target.name.as_deref(), Some("n"));
         assert_eq!((&draft.json()["kind"], draft.meta().name.as_deref()), (&json!("Binding"), Some("p")));
     }

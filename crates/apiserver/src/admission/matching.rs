@@ -30,6 +30,11 @@ pub fn is_exempt(info: &KindInfo) -> bool {
     info.group == GROUP && CONFIGURATIONS.contains(&info.resource)
 }
 
+/// Kubelets and aggregated servers authenticate and authorize with reviews, so blocking those would lock everyone out.
+pub fn is_review(info: &KindInfo) -> bool {
+    matches!(info.group, "authentication.k8s.io" | "authorization.k8s.io")
+}
+
 fn is_namespaces(info: &KindInfo) -> bool {
     info.group.is_empty() && info.resource == "namespaces"
 }

@@ -14,10 +14,10 @@ mod draft;
 mod event_rate_limit;
 mod extended_resource_toleration;
 mod external_ips;
-mod gated;
 mod image_policy;
 mod ingress_warnings;
 mod limit_ranger;
+pub(crate) mod manifests;
 pub(crate) mod matching;
 mod namespace_lifecycle;
 mod namespaces;
@@ -36,19 +36,19 @@ mod request;
 mod resource_quota;
 mod rounds;
 mod runtime_class;
-mod scale_to_zero;
 pub(crate) mod scaled;
 mod service_account;
 mod storage;
 mod taint_nodes_by_condition;
 mod templates;
 mod toleration_restriction;
+mod workloads;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::StatusError;
-use api::features::Features;
+use api::features::{Features, Gate};
 use api::meta::v1::ObjectMeta;
 use base::Boxed;
 use kinds::Object;
@@ -157,6 +157,7 @@ pub struct Admission {
     plugins: Vec<Enabled>,
     /// Where to look before making start-up objects; `None` in tests.
     objects: Option<crate::Objects>,
+    manifests: manifests::ByPlugin,
     pub meters: AdmissionMetrics,
 }
 
@@ -170,7 +171,7 @@ impl Admission {
         features: &Features,
     ) -> Result<Self, AdmissionError> {
         let meters = AdmissionMetrics::default();
-        let configuration = config::Configuration::load(options)?;
+        let configuration = config::Configuration::load(options, features)?;
         let parts = plugins::Parts {
             options,
             configuration: &configuration,
@@ -184,20 +185,28 @@ impl Admission {
         // Not plugins of upstream but parts of its storage: no flag turns them off.
         plugins.insert(0, Box::new(certificates::Requester));
         plugins.insert(0, Box::new(admin_access::AdminAccess(objects.clone())));
-        if features.has("DRAResourceClaimGranularStatusAuthorization") {
+        if features.has(Gate::DRAResourceClaimGranularStatusAuthorization) {
             plugins.insert(0, Box::new(claim_status::ClaimStatusAuthorization(auth.authorizer.clone())));
         }
-        plugins.insert(0, Box::new(gated::Gated::new(features)));
-        if !features.has("HPAScaleToZero") {
-            plugins.insert(0, Box::new(scale_to_zero::DenyScaleToZero));
-        }
+        plugins.insert(0, Box::new(certificates::PodCertificateSigning::new(auth.authorizer.clone())));
+        plugins.insert(0, Box::new(manifests::ReservedNames));
         if let Some(check) = options.ingress_check {
             plugins.insert(0, Box::new(ingress_warnings::IngressWarnings { objects: objects.clone(), check }));
         }
         if let Some(rbac) = &auth.rbac {
             plugins.push(Box::new(Escalation::new(rbac.clone(), auth.authorizer.clone())));
         }
-        Ok(Self { plugins: plugins.into_iter().map(Enabled::from).collect(), objects: Some(objects.clone()), meters })
+        Ok(Self {
+            plugins: plugins.into_iter().map(Enabled::from).collect(),
+            objects: Some(objects.clone()),
+            manifests: configuration.manifests,
+            meters,
+        })
+    }
+
+    /// `server` is the value of the label `apiserver_id_hash`.
+    pub(crate) fn manifest_metrics(&self, server: &str) -> String {
+        manifests::metrics(&self.manifests, server)
     }
 
     /// `--allow-privileged=false`.
@@ -256,6 +265,9 @@ impl Admission {
     /// Runs once when the server is ready: the objects that plugins need (priority classes). `client` acts as `system:apiserver`.
     pub async fn bootstrap(&self, client: &kube::Client, tasks: &base::Tasks) -> Result<(), AdmissionError> {
         self.plugins.iter().for_each(|enabled| enabled.plugin.connect(client, tasks));
+        for manifests in self.manifests.values() {
+            tasks.spawn("apiserver-admission-manifests", manifests.clone().follow());
+        }
         match &self.objects {
             Some(objects) => priority::bootstrap(client, objects).await,
             None => Ok(()),

@@ -8,6 +8,7 @@ use api::authentication::v1::TokenRequest;
 use api::certificates::v1::CertificateSigningRequest;
 use api::certificates::v1beta1::{PodCertificateRequest, PodCertificateRequestSpec};
 use api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, ServiceAccount, Volume};
+use api::features::Gate;
 use api::resource::v1::ResourceSlice;
 use api::storage::v1::CSIDriver;
 use base::Boxed;
@@ -15,19 +16,20 @@ use base::Boxed;
 use super::{AdmissionRequest, Operation, Plugin, certificates, forbid};
 use crate::Objects;
 use crate::auth::{Attributes, Authorizer, node_name};
+use crate::changes::NODE_SIGNER_RESTRICTION;
 use crate::pod_refs::{MIRROR, all_refs};
 
 pub struct NodeRestriction {
     objects: Objects,
-    /// Who may allow a node other audiences than those of its pods' volumes; `None`: it may ask for any.
-    audiences: Option<Arc<dyn Authorizer>>,
+    /// May allow a node other audiences and signers than those of its pods' volumes.
+    authorizer: Arc<dyn Authorizer>,
 }
 
 type Checked = Result<(), StatusError>;
 
 impl NodeRestriction {
-    pub fn new(objects: Objects, audiences: Option<Arc<dyn Authorizer>>) -> Self {
-        Self { objects, audiences }
+    pub fn new(objects: Objects, authorizer: Arc<dyn Authorizer>) -> Self {
+        Self { objects, authorizer }
     }
 
     fn pod(&self, node: &str, request: &AdmissionRequest<'_>) -> Checked {
@@ -98,7 +100,9 @@ impl NodeRestriction {
         if pod.spec.as_ref().and_then(|s| s.node_name.as_deref()) != Some(node) {
             return Err(forbid(request, "node requested token bound to a pod scheduled on a different node"));
         }
-        let Some(authorizer) = &self.audiences else { return Ok(()) };
+        if !request.features.has(Gate::ServiceAccountNodeAudienceRestriction) {
+            return Ok(());
+        }
         let audience = match spec.and_then(|s| s.audiences.as_deref()).unwrap_or_default() {
             [] => "",
             [audience] => audience,
@@ -108,17 +112,30 @@ impl NodeRestriction {
             return Ok(());
         }
         // No volume names that of a credential provider.
-        let verb = "request-serviceaccounts-token-audience";
-        let (namespace, name, asked) = (request.namespace, request.name, Attributes::of_path(request.user, verb, ""));
-        let asked = Attributes { is_resource: true, version: "v1", resource: audience, namespace, name, ..asked };
-        if authorizer.authorize(&asked).await.is_allowed() {
+        if self.may(request, "request-serviceaccounts-token-audience", audience, request.name).await {
             return Ok(());
         }
         Err(forbid(request, format!("{} is not authorized to request tokens for audience {audience:?}", request.user.name)))
     }
 
+    async fn may(&self, request: &AdmissionRequest<'_>, verb: &str, resource: &str, account: &str) -> bool {
+        let (group, namespace, asked) = (request.info.group, request.namespace, Attributes::of_path(request.user, verb, ""));
+        let asked = Attributes { is_resource: true, group, version: request.info.version, resource, namespace, name: account, ..asked };
+        self.authorizer.authorize(&asked).await.is_allowed()
+    }
+
+    async fn signer(&self, request: &AdmissionRequest<'_>, spec: &PodCertificateRequestSpec, pod: &Pod) -> Checked {
+        let (signer, verb) = (&spec.signer_name, "request-serviceaccounts-podcertificate-signer");
+        // In RBAC a slash would begin a subresource.
+        if mounts_signer(pod, signer) || self.may(request, verb, &signer.replace('/', ":"), &spec.service_account_name).await {
+            return Ok(());
+        }
+        let pod = format!("{}/{}", request.namespace, spec.pod_name);
+        Err(forbid(request, format!("pod {pod:?} does not mount a podCertificate projected volume for signer {signer:?}")))
+    }
+
     /// A node has keys certified for its own pods only.
-    fn pod_certificate(&self, node: &str, request: &AdmissionRequest<'_>) -> Checked {
+    async fn pod_certificate(&self, node: &str, request: &AdmissionRequest<'_>) -> Checked {
         let Some(spec) = request.get::<PodCertificateRequest>().map(|wanted| &wanted.spec) else { return Ok(()) };
         if spec.node_name != node {
             let cause = format!("PodCertificateRequest.Spec.NodeName={:?}, which is not the requesting node {node:?}", spec.node_name);
@@ -140,7 +157,7 @@ impl NodeRestriction {
                 ));
             }
         }
-        Ok(())
+        if request.features.includes(NODE_SIGNER_RESTRICTION) { self.signer(request, spec, &pod).await } else { Ok(()) }
     }
 
     /// Whether the pod's volumes or their CSI drivers ask for tokens of this audience.
@@ -161,6 +178,12 @@ impl NodeRestriction {
             || volumes().filter_map(|v| v.csi.as_ref()).any(|csi| asks(&csi.driver))
             || all_refs(pod).claims.iter().filter_map(driver_of).any(|driver| asks(&driver))
     }
+}
+
+fn mounts_signer(pod: &Pod, signer: &str) -> bool {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let sources = volumes.filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
+    sources.filter_map(|source| source.pod_certificate.as_ref()).any(|certificate| certificate.signer_name == signer)
 }
 
 fn certified(node: &str, wanted: &PodCertificateRequestSpec, pod: &Pod) -> Result<(), String> {
@@ -408,6 +431,8 @@ impl Plugin for NodeRestriction {
                 ("", "nodes") => node_object(node, request),
                 ("", "persistentvolumeclaims") => claim_status(node, request),
                 ("", "serviceaccounts") if request.subresource == "token" => self.token(node, request).await,
+                // Only node isolation authorizes these.
+                ("coordination.k8s.io", "leases") if api::virtual_ip::is_pool_lease(request.namespace, request.name) => Ok(()),
                 ("coordination.k8s.io", "leases") if request.namespace != "kube-node-lease" => {
                     Err(forbid(request, "can only access leases in the \"kube-node-lease\" system namespace"))
                 }
@@ -418,9 +443,13 @@ impl Plugin for NodeRestriction {
                     same_name(node, request, "can only access CSINode with the same name as the requesting node")
                 }
                 ("resource.k8s.io", "resourceslices") => slice(node, request),
-                ("certificates.k8s.io", "certificatesigningrequests") => signing_request(node, request),
+                ("certificates.k8s.io", "certificatesigningrequests")
+                    if !request.features.has(Gate::AllowInsecureKubeletCertificateSigningRequests) =>
+                {
+                    signing_request(node, request)
+                }
                 ("certificates.k8s.io", "podcertificaterequests") if request.operation == Operation::Create => {
-                    self.pod_certificate(node, request)
+                    self.pod_certificate(node, request).await
                 }
                 _ => Ok(()),
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::features::Features;
+use api::features::{Features, Gate};
 
 use super::config::Configuration;
 use super::{AdmissionError, AdmissionOptions, Plugin};
@@ -10,7 +10,7 @@ use super::{
     always, always_pull_images, anti_affinity, certificates, default_ingress_class, default_toleration_seconds, event_rate_limit,
     extended_resource_toleration, external_ips, image_policy, limit_ranger, namespace_lifecycle, namespaces, node_restriction,
     node_selector, owner_references, pod_group_protection, pod_resize, pod_security, pod_topology_labels, priority, resource_quota,
-    runtime_class, service_account, storage, taint_nodes_by_condition, toleration_restriction,
+    runtime_class, service_account, storage, taint_nodes_by_condition, toleration_restriction, workloads,
 };
 use crate::Objects;
 use crate::auth::Authorizer;
@@ -57,10 +57,7 @@ const ALL: &[Known] = &[
     known("LimitPodHardAntiAffinityTopology", false, |_| Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
     known("LimitRanger", true, |p| Box::new(limit_ranger::LimitRanger::new(p.objects.clone()))),
     known("ServiceAccount", true, |p| Box::new(service_account::ServiceAccounts::new(p.objects.clone()))),
-    known("NodeRestriction", true, |p| {
-        let audiences = p.features.has("ServiceAccountNodeAudienceRestriction").then(|| p.authorizer.clone());
-        Box::new(node_restriction::NodeRestriction::new(p.objects.clone(), audiences))
-    }),
+    known("NodeRestriction", true, |p| Box::new(node_restriction::NodeRestriction::new(p.objects.clone(), p.authorizer.clone()))),
     known("TaintNodesByCondition", true, |_| Box::new(taint_nodes_by_condition::TaintNodesByCondition)),
     known("AlwaysPullImages", false, |_| Box::new(always_pull_images::AlwaysPullImages)),
     told("ImagePolicyWebhook", |p| Ok(Box::new(image_policy::ImagePolicyWebhook::new(p.configuration.images.as_ref(), p.callouts)?))),
@@ -68,7 +65,7 @@ const ALL: &[Known] = &[
     known("PodNodeSelector", false, |p| {
         Box::new(node_selector::PodNodeSelector::new(p.objects.clone(), p.configuration.node_selectors.clone()))
     }),
-    known("Priority", true, |p| Box::new(priority::Priority::new(p.objects.clone(), p.features.has("WorkloadAwarePreemption")))),
+    known("Priority", true, |p| Box::new(priority::Priority::new(p.objects.clone(), p.features.has(Gate::WorkloadAwarePreemption)))),
     known("DefaultTolerationSeconds", true, |p| {
         Box::new(default_toleration_seconds::DefaultTolerationSeconds {
             not_ready_seconds: p.options.default_not_ready_toleration_seconds,
@@ -95,25 +92,43 @@ const ALL: &[Known] = &[
     known("DefaultIngressClass", true, |p| Box::new(default_ingress_class::DefaultIngressClass::new(p.objects.clone()))),
     known("DenyServiceExternalIPs", false, |_| Box::new(external_ips::DenyServiceExternalIPs)),
     known("PodTopologyLabels", true, |p| {
-        Box::new(pod_topology_labels::PodTopologyLabels::new(p.objects.clone(), p.features.has("PodTopologyLabelsAdmission")))
+        Box::new(pod_topology_labels::PodTopologyLabels::new(p.objects.clone(), p.features.has(Gate::PodTopologyLabelsAdmission)))
     }),
+    known("PodGroupWorkloadExists", true, |p| Box::new(workloads::PodGroupWorkloadExists(p.objects.clone()))),
     known("NodeDeclaredFeatureValidator", true, |p| {
-        Box::new(pod_resize::NodeDeclaredFeatureValidator { objects: p.objects.clone(), is_on: p.features.has("NodeDeclaredFeatures") })
+        Box::new(pod_resize::NodeDeclaredFeatureValidator { objects: p.objects.clone(), is_on: p.features.has(Gate::NodeDeclaredFeatures) })
     }),
+    known("JobValidation", true, |p| Box::new(workloads::JobValidation(p.objects.clone()))),
     known("PodResizeValidator", true, |p| Box::new(pod_resize::PodResizeValidator(p.objects.clone()))),
     known("MutatingAdmissionPolicy", true, |p| {
-        Box::new(policies::Mutating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone()))
+        Box::new(policies::Mutating::new(p.configuration.manifests_of("MutatingAdmissionPolicy"), p.callouts.clone(), p.authorizer.clone()))
     }),
     known("MutatingAdmissionWebhook", true, |p| {
         let logins = p.configuration.mutating.clone();
-        Box::new(webhooks::Mutating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone(), logins, p.meters.clone()))
+        Box::new(webhooks::Mutating::new(
+            p.configuration.manifests_of("MutatingAdmissionWebhook"),
+            p.callouts.clone(),
+            p.authorizer.clone(),
+            logins,
+            p.meters.clone(),
+        ))
     }),
     known("ValidatingAdmissionPolicy", true, |p| {
-        Box::new(policies::Validating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone()))
+        Box::new(policies::Validating::new(
+            p.configuration.manifests_of("ValidatingAdmissionPolicy"),
+            p.callouts.clone(),
+            p.authorizer.clone(),
+        ))
     }),
     known("ValidatingAdmissionWebhook", true, |p| {
         let logins = p.configuration.validating.clone();
-        Box::new(webhooks::Validating::new(p.objects.clone(), p.callouts.clone(), p.authorizer.clone(), logins, p.meters.clone()))
+        Box::new(webhooks::Validating::new(
+            p.configuration.manifests_of("ValidatingAdmissionWebhook"),
+            p.callouts.clone(),
+            p.authorizer.clone(),
+            logins,
+            p.meters.clone(),
+        ))
     }),
     known("ResourceQuota", true, |p| Box::new(resource_quota::ResourceQuotas::new(p.objects.clone(), p.configuration.quota.clone()))),
     known("AlwaysDeny", false, |_| Box::new(always::AlwaysDeny)),

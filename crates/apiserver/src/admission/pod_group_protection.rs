@@ -1,7 +1,7 @@
 //! PodGroupProtection: a PodGroup stays until its pods are gone (plugin/pkg/admission/scheduling/podgroupprotection).
 
 use api::StatusError;
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use base::Boxed;
 
 use super::storage::protect;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::core::v1::{Node, Pod, PodSpec};
-use api::features::RESIZES_INIT_CONTAINERS;
+use api::declared_features::RESIZES_INIT_CONTAINERS;
 use api::meta::v1::StatusCause;
 use api::quantity::Amount;
 use api::{StatusError, quota};
@@ -11,6 +11,7 @@ use base::Boxed;
 
 use super::{AdmissionRequest, Plugin, forbid};
 use crate::Objects;
+use crate::changes::RESIZE_ADMISSION;
 
 pub struct PodResizeValidator(pub Objects);
 
@@ -64,7 +65,7 @@ impl Plugin for PodResizeValidator {
 
     fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
-            let Some((spec, _)) = resize(request) else { return Ok(()) };
+            let Some((spec, _)) = resize(request).filter(|_| request.features.includes(RESIZE_ADMISSION)) else { return Ok(()) };
             let node = node(&self.0, request, spec)?;
             let Some((cause, message)) = infeasibility(spec, &node) else { return Ok(()) };
             let mut error = forbid(request, message);

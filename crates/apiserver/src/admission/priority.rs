@@ -6,7 +6,7 @@ use api::StatusError;
 use api::core::v1::Pod;
 use api::meta::v1::ObjectMeta;
 use api::scheduling::v1::PriorityClass;
-use api::scheduling::v1alpha2::PodGroup;
+use api::scheduling::v1beta1::PodGroup;
 use base::Boxed;
 use client::Api;
 use kube::api::PostParams;

@@ -77,6 +77,7 @@ pub struct AdmissionRequest<'a> {
     pub verb: &'a str,
     pub(crate) resource: &'a Arc<Resource>,
     pub info: &'a KindInfo,
+    pub features: &'a api::features::Features,
     /// Empty for cluster scope.
     pub namespace: &'a str,
     /// Empty while generateName has not been resolved.

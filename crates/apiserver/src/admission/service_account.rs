@@ -139,10 +139,10 @@ fn mount_token(spec: &mut PodSpec, suffix: &str) {
 }
 
 fn token_volume() -> ProjectedVolumeSource {
-    let token = ServiceAccountTokenProjection { path: "token".into(), expiration_seconds: Some(TOKEN_WARN_SECONDS), audience: None };
+    let token = ServiceAccountTokenProjection { path: "token".into(), expiration_seconds: Some(TOKEN_WARN_SECONDS), ..Default::default() };
     let root_ca = ConfigMapProjection {
         name: "kube-root-ca.crt".into(),
-        items: Some(vec![KeyToPath { key: "ca.crt".into(), path: "ca.crt".into(), mode: None }]),
+        items: Some(vec![KeyToPath { key: "ca.crt".into(), path: "ca.crt".into(), ..KeyToPath::default() }]),
         optional: None,
     };
     let namespace = DownwardAPIVolumeFile {
@@ -151,6 +151,7 @@ fn token_volume() -> ProjectedVolumeSource {
         ..DownwardAPIVolumeFile::default()
     };
     ProjectedVolumeSource {
+        default_user: None,
         default_mode: Some(0o644),
         sources: Some(vec![
             VolumeProjection { service_account_token: Some(token), ..VolumeProjection::default() },

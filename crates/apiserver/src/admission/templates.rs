@@ -21,13 +21,16 @@ fn template(object: &dyn Object) -> Option<(Path, &PodTemplateSpec)> {
     macro_rules! of {
         ($($kind:ty),*) => { $(
             if let Some(object) = object.get::<$kind>() {
-                return Some((usual(), &object.spec.as_ref()?.template));
+                return Some((usual(), &object.spec.template));
             }
         )* };
     }
-    of!(Deployment, DaemonSet, StatefulSet, Job);
+    of!(Deployment, DaemonSet, StatefulSet);
+    if let Some(object) = object.get::<Job>() {
+        return Some((usual(), &object.spec.as_ref()?.template));
+    }
     if let Some(object) = object.get::<ReplicaSet>() {
-        return Some((usual(), object.spec.as_ref()?.template.as_ref()?));
+        return Some((usual(), object.spec.template.as_ref()?));
     }
     if let Some(object) = object.get::<ReplicationController>() {
         return Some((usual(), object.spec.as_ref()?.template.as_ref()?));

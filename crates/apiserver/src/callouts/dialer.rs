@@ -1,13 +1,30 @@
 //! Opens the connections of outbound requests, through the egress proxy of their network.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
-use outbound::{Builder, Cause, Proxies};
+use hashbrown::HashMap;
+use outbound::{Builder, Cause, Client, Proxies, Redirects};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use tokio::time::Instant;
 
 use super::{Callouts, Destination};
 use crate::Objects;
-use crate::egress::Network;
+use crate::egress::{Egress, Network};
 use crate::proxying::endpoints;
+
+/// How long the connections to an endpoint are kept without a call.
+const IDLE: Duration = Duration::from_secs(90);
+
+/// Host and port.
+type Endpoint = (String, u16);
+type Resolver = Box<dyn Fn() -> Result<Endpoint, Cause> + Send + Sync>;
+
+pub(super) fn builder(tls: Arc<ClientConfig>) -> Builder {
+    Client::builder("kube-apiserver-admission").redirects(Redirects::SameOrigin).tls(tls)
+}
 
 impl Callouts {
     /// Connects to the host of each URL.
@@ -19,21 +36,61 @@ impl Callouts {
         })
     }
 
-    /// A Service is never reached through `HTTPS_PROXY`: a proxy outside the cluster could not resolve its name.
     pub(super) fn dial_place(&self, builder: Builder, place: &Destination) -> Builder {
-        let Destination::Service { namespace, name, port } = place.clone() else { return self.dial_hosts(builder, Network::ControlPlane) };
-        let (objects, egress) = (self.objects.clone(), self.egress.clone());
-        builder.proxies(Proxies::Direct).dialer(move |_, _| {
-            let (resolved, egress) = (address(&objects, &namespace, &name, port), egress.clone());
-            async move {
-                let (host, port) = resolved.map_err(io::Error::other)?;
-                egress.connect(Network::Cluster, &host, port).await.map_err(|error| {
-                    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-                    io::Error::other(Cause::Dial { address, reason: outbound::describe_io(&error) })
-                })
+        match (place, self.resolver(place)) {
+            (&Destination::ApiServer(address), _) => {
+                dial(builder, self.egress.clone(), Network::ControlPlane, Box::new(move || Ok((address.ip().to_string(), address.port()))))
             }
-        })
+            (_, Some(resolve)) => dial(builder, self.egress.clone(), Network::Cluster, resolve),
+            (_, None) => self.dial_hosts(builder, Network::ControlPlane),
+        }
     }
+
+    /// `None` unless `place` is a Service.
+    fn resolver(&self, place: &Destination) -> Option<Resolver> {
+        let (Destination::Service { namespace, name, port }, objects) = (place.clone(), self.objects.clone()) else { return None };
+        Some(Box::new(move || address(&objects, &namespace, &name, port)))
+    }
+
+    pub(super) fn balancer(&self, place: &Destination, tls: Arc<ClientConfig>) -> Option<Balancer> {
+        Some(Balancer { resolve: self.resolver(place)?, egress: self.egress.clone(), tls, pools: Mutex::default() })
+    }
+}
+
+/// One connection pool for each endpoint of a Service.
+pub(super) struct Balancer {
+    resolve: Resolver,
+    egress: Arc<Egress>,
+    tls: Arc<ClientConfig>,
+    /// With the time of the last call.
+    pools: Mutex<HashMap<Endpoint, (Client, Instant)>>,
+}
+
+impl Balancer {
+    pub fn pick(&self) -> Option<Client> {
+        let (endpoint, now) = ((self.resolve)().ok()?, base::clock::monotonic());
+        let mut pools = self.pools.lock();
+        pools.retain(|_, (_, used)| now.duration_since(*used) < IDLE);
+        let (client, used) = pools.entry(endpoint.clone()).or_insert_with(|| {
+            (dial(builder(self.tls.clone()), self.egress.clone(), Network::Cluster, Box::new(move || Ok(endpoint.clone()))).build(), now)
+        });
+        *used = now;
+        Some(client.clone())
+    }
+}
+
+/// Bypasses `HTTPS_PROXY`: a proxy outside the cluster could not resolve a Service's name.
+fn dial(builder: Builder, egress: Arc<Egress>, network: Network, resolve: Resolver) -> Builder {
+    builder.proxies(Proxies::Direct).dialer(move |_, _| {
+        let (resolved, egress) = (resolve(), egress.clone());
+        async move {
+            let (host, port) = resolved.map_err(io::Error::other)?;
+            egress.connect(network, &host, port).await.map_err(|error| {
+                let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+                io::Error::other(Cause::Dial { address, reason: outbound::describe_io(&error) })
+            })
+        }
+    })
 }
 
 /// One of the service's pods; else its own address, behind which this machine's kube-proxy knows who answers.

@@ -9,6 +9,7 @@ pub mod tls;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use api::features::{Features, Gate};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -39,6 +40,8 @@ pub enum Destination {
         name: String,
         port: u16,
     },
+    /// Another API server of this cluster. Its certificate must have the name of the `kubernetes` Service.
+    ApiServer(std::net::SocketAddr),
 }
 
 impl Destination {
@@ -74,6 +77,7 @@ impl Destination {
         match self {
             Self::Host { host, port } => format!("{host}:{port}"),
             Self::Service { namespace, name, port } => format!("{name}.{namespace}.svc:{port}"),
+            Self::ApiServer(address) => format!("kubernetes.default.svc:{}", address.port()),
         }
     }
 }
@@ -96,6 +100,8 @@ pub struct Remote {
     /// `https://host:port`.
     origin: String,
     client: Client,
+    /// Chooses a Service's endpoint for each webhook call, instead of for each connection.
+    balancer: Option<dialer::Balancer>,
 }
 
 /// Who is called now. Connections to a server stay while anybody holds its `Remote`.
@@ -103,11 +109,12 @@ pub struct Callouts {
     objects: Objects,
     egress: Arc<Egress>,
     known: Mutex<HashMap<Peer, Weak<Remote>>>,
+    balances_calls: bool,
 }
 
 impl Callouts {
-    pub fn new(objects: Objects, egress: Arc<Egress>) -> Self {
-        Self { objects, egress, known: Mutex::default() }
+    pub fn new(objects: Objects, egress: Arc<Egress>, features: &Features) -> Self {
+        Self { objects, egress, known: Mutex::default(), balances_calls: features.has(Gate::WebhookRoundTripLoadBalancing) }
     }
 
     pub fn objects(&self) -> &Objects {
@@ -131,10 +138,10 @@ impl Callouts {
         }
         known.retain(|_, remote| remote.strong_count() > 0);
         let tls = tls::config(&peer.trust, peer.identity.as_deref()).map_err(CallError)?;
-        let builder = Client::builder("kube-apiserver-admission").redirects(Redirects::SameOrigin).tls(tls);
-        let client = self.dial_place(builder, &peer.place).build();
+        let client = self.dial_place(dialer::builder(tls.clone()), &peer.place).build();
+        let balancer = self.balancer(&peer.place, tls).filter(|_| self.balances_calls);
         let scheme = if peer.trust == Trust::Plain { "http" } else { "https" };
-        let remote = Arc::new(Remote { origin: format!("{scheme}://{}", peer.place.authority()), client });
+        let remote = Arc::new(Remote { origin: format!("{scheme}://{}", peer.place.authority()), client, balancer });
         known.insert(peer.clone(), Arc::downgrade(&remote));
         Ok(remote)
     }
@@ -168,7 +175,15 @@ impl Remote {
             request = request.header(AUTHORIZATION, authorization);
         }
         let request = request.body(body).map_err(|error| CallError(format!("Post {:?}: {error}", self.url(&path))))?;
-        let response = self.client.with_timeout(limit).fetch(request, MAX_ANSWER).await.map_err(|error| CallError(error.to_string()))?;
+        // Without an endpoint, the default client fails with the usual error.
+        let balanced = self.balancer.as_ref().and_then(dialer::Balancer::pick);
+        let response = balanced
+            .as_ref()
+            .unwrap_or(&self.client)
+            .with_timeout(limit)
+            .fetch(request, MAX_ANSWER)
+            .await
+            .map_err(|error| CallError(error.to_string()))?;
         if response.status().is_success() { Ok(response.into_body()) } else { Err(CallError(refusal(response.status(), response.body()))) }
     }
 }

@@ -14,6 +14,9 @@ use super::scene::Variable;
 use super::shown::Reads;
 use super::target::Target;
 use crate::Objects;
+use crate::admission::AdmissionRequest;
+use crate::admission::manifests::Manifests;
+use crate::admission::matching::{is_exempt, is_review};
 
 /// What both kinds of policies have.
 pub struct Policy<W> {
@@ -28,6 +31,8 @@ pub struct Policy<W> {
     /// What it does to writes.
     pub work: W,
     pub bindings: Vec<Binding>,
+    /// Whether it comes from a manifest file.
+    is_static: bool,
 }
 
 pub struct Binding {
@@ -64,45 +69,66 @@ type Made<C> = Arc<[Policy<<C as Configuration>::Work>]>;
 
 pub struct Configured<C: Configuration> {
     pub objects: Objects,
-    /// With the revisions of policies and bindings that they are made of.
-    made: RwLock<((i64, i64), Made<C>)>,
+    manifests: Arc<Manifests>,
+    /// With the revisions of policies and bindings, and the generation of the manifests, that they are made of.
+    made: RwLock<([i64; 3], Made<C>)>,
 }
 
 impl<C: Configuration> Configured<C> {
-    pub fn new(objects: Objects) -> Self {
-        Self { objects, made: RwLock::new(((0, 0), Arc::from([]))) }
+    pub fn new(objects: Objects, manifests: Arc<Manifests>) -> Self {
+        Self { objects, manifests, made: RwLock::default() }
     }
 
-    /// Those that are bound, by name.
+    /// Those that are bound, by name. Static ones come first, and only static bindings bind them.
     pub fn policies(&self) -> Made<C> {
-        let changed = (self.objects.changed::<C::Policy>(), self.objects.changed::<C::Binding>());
+        let changed = [self.objects.changed::<C::Policy>(), self.objects.changed::<C::Binding>(), self.manifests.generation()];
         {
             let made = self.made.read();
             if made.0 == changed {
                 return made.1.clone();
             }
         }
-        let mut bindings: BTreeMap<String, Vec<Binding>> = BTreeMap::new();
-        for binding in self.objects.list::<C::Binding>(None) {
-            let (policy, binding) = C::binding(&binding);
-            bindings.entry(policy).or_default().push(binding);
-        }
-        let mut policies = Vec::new();
-        for policy in self.objects.list::<C::Policy>(None) {
-            let source = C::source(&policy);
-            if let Some(mut bindings) = bindings.remove(&source.name) {
-                bindings.sort_by(|a, b| a.name.cmp(&b.name));
-                policies.push(compile::<C>(&policy, source, bindings));
-            }
-        }
-        policies.sort_by(|a, b| a.name.cmp(&b.name));
+        let manifests = self.manifests.snapshot();
+        let mut policies = bind::<C>(manifests.of(), manifests.of(), true);
+        let (stored, bindings) = (self.objects.list::<C::Policy>(None), self.objects.list::<C::Binding>(None));
+        policies.extend(bind::<C>(stored.iter().map(Arc::as_ref), bindings.iter().map(Arc::as_ref), false));
         let policies: Made<C> = policies.into();
         *self.made.write() = (changed, policies.clone());
         policies
     }
 }
 
-fn compile<C: Configuration>(policy: &C::Policy, source: Source, bindings: Vec<Binding>) -> Policy<C::Work> {
+/// The policies that may see the request. Only static ones guard policies and bindings: a wrong one can be fixed on disk.
+pub fn applicable<'p, W>(policies: &'p [Policy<W>], request: &AdmissionRequest<'_>) -> &'p [Policy<W>] {
+    if is_review(request.info) {
+        return &[];
+    }
+    let is_policy = is_exempt(request.info) && request.info.resource.contains("admissionpolic");
+    if is_policy { &policies[..policies.partition_point(|policy| policy.is_static)] } else { policies }
+}
+
+fn bind<'a, C: Configuration>(
+    policies: impl Iterator<Item = &'a C::Policy>,
+    bindings: impl Iterator<Item = &'a C::Binding>,
+    is_static: bool,
+) -> Vec<Policy<C::Work>> {
+    let mut by_policy: BTreeMap<String, Vec<Binding>> = BTreeMap::new();
+    for (policy, binding) in bindings.map(C::binding) {
+        by_policy.entry(policy).or_default().push(binding);
+    }
+    let mut bound = Vec::new();
+    for policy in policies {
+        let source = C::source(policy);
+        if let Some(mut bindings) = by_policy.remove(&source.name) {
+            bindings.sort_by(|a, b| a.name.cmp(&b.name));
+            bound.push(compile::<C>(policy, source, bindings, is_static));
+        }
+    }
+    bound.sort_by(|a, b| a.name.cmp(&b.name));
+    bound
+}
+
+fn compile<C: Configuration>(policy: &C::Policy, source: Source, bindings: Vec<Binding>, is_static: bool) -> Policy<C::Work> {
     let has_params = source.params.is_some();
     let env = expressions::env(Names { params: has_params, authorizer: true }, &Type::Dyn);
     let is_named = |name: &str| source.conditions.iter().any(|condition| condition.expression.contains(name));
@@ -124,5 +150,6 @@ fn compile<C: Configuration>(policy: &C::Policy, source: Source, bindings: Vec<B
         reads,
         work,
         bindings,
+        is_static,
     }
 }

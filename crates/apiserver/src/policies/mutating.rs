@@ -9,12 +9,12 @@ use cel::{Env, Error, Program, Type};
 use kinds::expressions::{self, REQUEST_BUDGET};
 use serde_json::Value;
 
-use super::configured::{Binding, Configuration, Configured, Policy, Source};
+use super::configured::{Binding, Configuration, Configured, Policy, Source, applicable};
 use super::scene::Scene;
-use super::shown::{Shown, is_exempt, own_resource, refusal};
+use super::shown::{Shown, own_resource, refusal};
 use super::target::Target;
 use super::{Answers, params};
-use crate::Objects;
+use crate::admission::manifests::Manifests;
 use crate::admission::matching::Equivalents;
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::auth::Authorizer;
@@ -99,8 +99,8 @@ struct Turn<'t> {
 }
 
 impl Mutating {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { configured: Configured::new(objects), callouts, authorizer }
+    pub fn new(manifests: Arc<Manifests>, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>) -> Self {
+        Self { configured: Configured::new(callouts.objects().clone(), manifests), callouts, authorizer }
     }
 
     /// All are chosen before the first acts: a label that one of them sets does not bring in another.
@@ -161,7 +161,7 @@ impl Mutating {
                 }
             };
             let own = if shown.versioned.is_other { between(&self.callouts, resource, request.resource, patched).await? } else { patched };
-            match request.object.as_deref_mut().map_or(Ok(()), |draft| draft.replace(own)) {
+            match request.object.as_deref_mut().map_or(Ok(()), |draft| draft.replace(own, request.features)) {
                 Ok(()) => request.rounds.changed(),
                 Err(error) => failed(policy, binding, request, &format!("the changed object cannot be read: {error}"), "Invalid")?,
             }
@@ -237,7 +237,8 @@ impl Plugin for Mutating {
     fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
             let policies = self.configured.policies();
-            if policies.is_empty() || is_exempt(request) {
+            let policies = applicable(&policies, request);
+            if policies.is_empty() {
                 return Ok(());
             }
             request.show_version();
@@ -245,7 +246,7 @@ impl Plugin for Mutating {
             request.rounds.resume(NAME, &now);
             let (own, user) = (own_resource(request), request.user);
             let answers = Answers::new(self.authorizer.as_ref(), user, own);
-            for turn in self.turns(&policies, &answers, request).await? {
+            for turn in self.turns(policies, &answers, request).await? {
                 self.turn(&turn, request).await?;
             }
             if let Some(now) = request.object.as_ref().map(|draft| draft.json().clone()) {

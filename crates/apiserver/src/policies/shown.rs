@@ -81,14 +81,6 @@ pub fn own_resource(request: &AdmissionRequest<'_>) -> Question {
     }
 }
 
-/// Policies do not judge themselves, so a wrong one can always be changed, nor reviews, by which kubelets and other servers let users in.
-pub fn is_exempt(request: &AdmissionRequest<'_>) -> bool {
-    match request.info.group {
-        "admissionregistration.k8s.io" => request.info.resource.contains("admissionpolic"),
-        group => matches!(group, "authentication.k8s.io" | "authorization.k8s.io"),
-    }
-}
-
 /// The end of a write that a policy does not want.
 pub fn refusal(request: &AdmissionRequest<'_>, message: String, reason: String) -> StatusError {
     let mut error = forbid(request, &message);

@@ -9,12 +9,12 @@ use cel::{Env, Program, Type};
 use kinds::expressions;
 use serde_json::{Value, json};
 
-use super::configured::{Binding, Configuration, Configured, Policy, Source};
-use super::shown::{Shown, is_exempt, own_resource, refusal};
+use super::configured::{Binding, Configuration, Configured, Policy, Source, applicable};
+use super::shown::{Shown, own_resource, refusal};
 use super::target::Target;
 use super::verdict::{Check, Denial, Note, judge};
 use super::{Answers, params, types};
-use crate::Objects;
+use crate::admission::manifests::Manifests;
 use crate::admission::matching::Equivalents;
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::auth::Authorizer;
@@ -109,8 +109,8 @@ impl Outcome {
 }
 
 impl Validating {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { configured: Configured::new(objects), callouts, authorizer }
+    pub fn new(manifests: Arc<Manifests>, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>) -> Self {
+        Self { configured: Configured::new(callouts.objects().clone(), manifests), callouts, authorizer }
     }
 
     async fn policy(
@@ -197,13 +197,14 @@ impl Plugin for Validating {
     fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
             let policies = self.configured.policies();
-            if policies.is_empty() || is_exempt(request) {
+            let policies = applicable(&policies, request);
+            if policies.is_empty() {
                 return Ok(());
             }
             request.show_version();
             let answers = Answers::new(self.authorizer.as_ref(), request.user, own_resource(request));
             let (mut equivalents, mut outcome) = (Equivalents::default(), Outcome::default());
-            for policy in policies.iter() {
+            for policy in policies {
                 self.policy(policy, &mut equivalents, &answers, request, &mut outcome).await?;
             }
             if !outcome.failures.is_empty() {

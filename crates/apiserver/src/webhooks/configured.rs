@@ -7,12 +7,15 @@ use api::admissionregistration::v1::{
     MutatingWebhook, MutatingWebhookConfiguration, RuleWithOperations, ValidatingWebhook, ValidatingWebhookConfiguration,
     WebhookClientConfig,
 };
+use api::features::Gate;
 use http::HeaderValue;
 use kinds::Kind;
 use parking_lot::RwLock;
 
 use crate::Objects;
-use crate::admission::matching::Selectors;
+use crate::admission::AdmissionRequest;
+use crate::admission::manifests::Manifests;
+use crate::admission::matching::{Selectors, is_exempt, is_review};
 use crate::auth::Authorizer;
 use crate::callouts::{Callouts, Destination, Logins, Peer, Remote, Trust};
 use crate::policies::Conditions;
@@ -20,6 +23,8 @@ use crate::policies::Conditions;
 pub struct Hook {
     pub name: String,
     pub configuration: String,
+    /// Whether it comes from a manifest file.
+    is_static: bool,
     pub rules: Vec<RuleWithOperations>,
     pub takes_equivalent: bool,
     pub selectors: Result<Selectors, String>,
@@ -47,6 +52,7 @@ impl Hook {
         Self {
             name: hook.name,
             configuration: configuration.to_owned(),
+            is_static: false,
             rules: hook.rules.unwrap_or_default(),
             takes_equivalent: hook.match_policy.as_deref() != Some("Exact"),
             selectors: selectors.map_err(|error| error.to_string()),
@@ -113,18 +119,19 @@ pub struct Configured {
     /// Whom match conditions may ask.
     pub authorizer: Arc<dyn Authorizer>,
     logins: Logins,
-    /// With the revision of the configurations that they are made of.
-    made: RwLock<(i64, Arc<[Hook]>)>,
+    manifests: Arc<Manifests>,
+    /// With the revision of the configurations and the generation of the manifests that they are made of.
+    made: RwLock<([i64; 2], Arc<[Hook]>)>,
 }
 
 impl Configured {
-    pub fn new(objects: Objects, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins) -> Self {
-        Self { objects, callouts, authorizer, logins, made: RwLock::new((0, Arc::from([]))) }
+    pub fn new(manifests: Arc<Manifests>, callouts: Arc<Callouts>, authorizer: Arc<dyn Authorizer>, logins: Logins) -> Self {
+        Self { objects: callouts.objects().clone(), callouts, authorizer, logins, manifests, made: RwLock::default() }
     }
 
-    /// In the order of the configurations' names, as they are called.
+    /// In the order of the configurations' names, as they are called. Static ones come first.
     pub fn hooks<C: Configuration>(&self) -> Arc<[Hook]> {
-        let changed = self.objects.changed::<C>();
+        let changed = [self.objects.changed::<C>(), self.manifests.generation()];
         {
             let made = self.made.read();
             if made.0 == changed {
@@ -133,13 +140,27 @@ impl Configured {
         }
         let mut all = self.objects.list::<C>(None);
         all.sort_by(|a, b| a.metadata().name.cmp(&b.metadata().name));
-        let hooks = all.iter().flat_map(|configuration| {
+        let manifests = self.manifests.snapshot();
+        let all =
+            manifests.of::<C>().map(|configuration| (configuration, true)).chain(all.iter().map(|configuration| (&**configuration, false)));
+        let hooks = all.flat_map(|(configuration, is_static)| {
             let name = configuration.metadata().name.as_deref().unwrap_or_default();
-            configuration.hooks().into_iter().map(move |(hook, again)| Hook::new(name, hook, again, &self.callouts, &self.logins))
+            configuration
+                .hooks()
+                .into_iter()
+                .map(move |(hook, again)| Hook { is_static, ..Hook::new(name, hook, again, &self.callouts, &self.logins) })
         });
         // Those before hold their connections until here.
         let hooks: Arc<[Hook]> = hooks.collect();
         *self.made.write() = (changed, hooks.clone());
         hooks
     }
+}
+
+/// The webhooks that may see the request. Only static ones guard admission configurations: a wrong one can be fixed on disk.
+pub fn applicable<'h>(hooks: &'h [Hook], request: &AdmissionRequest<'_>) -> &'h [Hook] {
+    if is_review(request.info) && request.features.has(Gate::ExcludeAdmissionWebhookVirtualResources) {
+        return &[];
+    }
+    if is_exempt(request.info) { &hooks[..hooks.partition_point(|hook| hook.is_static)] } else { hooks }
 }

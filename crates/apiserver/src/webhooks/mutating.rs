@@ -8,9 +8,9 @@ use base::Boxed;
 use serde_json::{Value, json};
 
 use super::call::{Refusal, Versioned, answered, ask, concerns, unanswered, wants};
-use super::configured::{Configured, Hook};
-use crate::Objects;
-use crate::admission::matching::{Equivalents, is_exempt};
+use super::configured::{Configured, Hook, applicable};
+use crate::admission::manifests::Manifests;
+use crate::admission::matching::Equivalents;
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::audit::Trail;
 use crate::auth::Authorizer;
@@ -26,13 +26,13 @@ pub struct Mutating(Configured, AdmissionMetrics);
 
 impl Mutating {
     pub fn new(
-        objects: Objects,
+        manifests: Arc<Manifests>,
         callouts: Arc<Callouts>,
         authorizer: Arc<dyn Authorizer>,
         logins: Logins,
         meters: AdmissionMetrics,
     ) -> Self {
-        Self(Configured::new(objects, callouts, authorizer, logins), meters)
+        Self(Configured::new(manifests, callouts, authorizer, logins), meters)
     }
 }
 
@@ -44,7 +44,8 @@ impl Plugin for Mutating {
     fn mutate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
             let hooks = self.0.hooks::<MutatingWebhookConfiguration>();
-            if hooks.is_empty() || is_exempt(request.info) {
+            let hooks = applicable(&hooks, request);
+            if hooks.is_empty() {
                 return Ok(());
             }
             request.show_version();
@@ -147,6 +148,6 @@ async fn change(
         return Err(failed(&format!("it makes another kind of object: {}, Kind={}", patched["apiVersion"], patched["kind"])).into());
     }
     let own = if versioned.is_other { between(callouts, &versioned.resource, request.resource, patched).await? } else { patched };
-    draft.replace(own).map_err(|error| failed(&error))?;
+    draft.replace(own, request.features).map_err(|error| failed(&error))?;
     Ok(true)
 }

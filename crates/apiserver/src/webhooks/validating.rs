@@ -7,9 +7,9 @@ use api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use base::Boxed;
 
 use super::call::{Refusal, Versioned, answered, ask, concerns, unanswered, wants};
-use super::configured::{Configured, Hook};
-use crate::Objects;
-use crate::admission::matching::{Equivalents, is_exempt};
+use super::configured::{Configured, Hook, applicable};
+use crate::admission::manifests::Manifests;
+use crate::admission::matching::Equivalents;
 use crate::admission::{AdmissionRequest, Plugin};
 use crate::auth::Authorizer;
 use crate::callouts::{Callouts, Logins};
@@ -21,13 +21,13 @@ pub struct Validating(Configured, AdmissionMetrics);
 
 impl Validating {
     pub fn new(
-        objects: Objects,
+        manifests: Arc<Manifests>,
         callouts: Arc<Callouts>,
         authorizer: Arc<dyn Authorizer>,
         logins: Logins,
         meters: AdmissionMetrics,
     ) -> Self {
-        Self(Configured::new(objects, callouts, authorizer, logins), meters)
+        Self(Configured::new(manifests, callouts, authorizer, logins), meters)
     }
 }
 
@@ -39,13 +39,14 @@ impl Plugin for Validating {
     fn validate<'a>(&'a self, request: &'a mut AdmissionRequest<'_>) -> Boxed<'a, Result<(), StatusError>> {
         Box::pin(async move {
             let hooks = self.0.hooks::<ValidatingWebhookConfiguration>();
-            if hooks.is_empty() || is_exempt(request.info) {
+            let hooks = applicable(&hooks, request);
+            if hooks.is_empty() {
                 return Ok(());
             }
             request.show_version();
             let mut equivalents = Equivalents::default();
             let mut asked: Vec<(&Hook, Arc<Versioned>)> = Vec::new();
-            for hook in hooks.iter() {
+            for hook in hooks {
                 let Some(resource) = concerns(hook, &mut equivalents, &self.0.objects, request).await? else { continue };
                 let known = asked.iter().map(|(_, versioned)| versioned).find(|known| Arc::ptr_eq(&known.resource, &resource)).cloned();
                 let versioned = match known {

@@ -504,3 +504,38 @@ async fn a_patched_object_is_shown_with_its_version() {
         server.unregister(kind, "see").await;
     }
 }
+
+#[tokio::test]
+async fn since_1_37_reviews_are_excluded_and_each_call_picks_an_endpoint() {
+    let denying = |message: &'static str| -> Arc<Answer> {
+        Arc::new(move |_, review| {
+            let response = json!({"uid": review["request"]["uid"], "allowed": false, "status": {"message": message}});
+            (200, json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response}))
+        })
+    };
+    let first = Hook::start("127.77.6.1:0".parse().unwrap(), &["hook.default.svc"], denying("first")).await.unwrap();
+    let port = first.address.port();
+    let second = Hook::start(([127, 77, 6, 2], port).into(), &["hook.default.svc"], denying("second")).await.unwrap();
+    let bundle = base64::engine::general_purpose::STANDARD.encode(format!("{}{}", first.ca_pem, second.ca_pem));
+    let webhook = json!({"clientConfig": {"caBundle": bundle, "service": {"namespace": "default", "name": "hook", "port": port}},
+        "rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["v1"], "resources": ["secrets", "selfsubjectreviews"]}]});
+    for (minor, review, after_the_move) in [(36, "first", "first"), (37, "", "second")] {
+        let server = server_with(|options| options.emulated_version = api::release::Release::of(minor)).await;
+        let (admin, root) = (crate::nodes::admin(&server.0), "/api/v1/namespaces/default");
+        let service = |ip: &str| json!({"metadata": {"name": "hook"}, "spec": {"type": "ExternalName", "externalName": ip}});
+        admin.check("POST", &format!("{root}/services"), service("127.77.6.1"), "").await;
+        server.register(VALIDATING, "service", &first, webhook.clone()).await;
+        admin.check("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", json!({}), review).await;
+        admin.check("POST", &format!("{root}/secrets"), json!({"metadata": {"name": "a"}}), "first").await;
+        admin.check("PATCH", &format!("{root}/services/hook"), service("127.77.6.2"), "").await;
+        admin.check("POST", &format!("{root}/secrets"), json!({"metadata": {"name": "a"}}), after_the_move).await;
+    }
+}
+
+#[tokio::test]
+async fn a_match_condition_has_a_cost_limit() {
+    let (server, (hook, _)) = (server().await, hook(|_, _| json!({"allowed": true})).await);
+    let expression = "['get', 'list', 'watch'].all(verb, authorizer.group('').resource('pods').check(verb).allowed())";
+    server.register(VALIDATING, "costly", &hook, json!({"matchConditions": [{"name": "a", "expression": expression}]})).await;
+    crate::nodes::admin(&server.0).check("POST", MAPS, map("a"), "cost limit exceeded").await;
+}

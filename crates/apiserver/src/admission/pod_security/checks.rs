@@ -419,6 +419,7 @@ fn sysctls(pod: &Pod<'_>) -> Option<String> {
         ..27 => 5,
         27..29 => 6,
         29..32 => 10,
+        32..37 => 12,
         _ => api::sysctls::SAFE.len(),
     };
     let list = pod.spec.security_context.iter().flat_map(|c| c.sysctls.iter().flatten());

@@ -74,11 +74,11 @@ impl PodSecurity {
         }
         let meta = Some(&pod.metadata);
         note(request, policies.audit, meta, spec);
-        let found = violations(policies.enforce, meta, spec);
+        let found = violations(policies.enforce.within(request.features.release()), meta, spec);
         if !found.is_empty() {
             return Err(forbid(request, format!("violates PodSecurity \"{}\": {}", policies.enforce, found.join(", "))));
         }
-        request.record.warn(warning(policies.warn, meta, spec));
+        request.record.warn(warning(request, policies.warn, meta, spec));
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl PodSecurity {
         let policies = self.policies(request.namespace);
         if (policies.audit.level, policies.warn.level) != Default::default() && !self.is_exempt(request, spec) {
             note(request, policies.audit, meta, spec);
-            request.record.warn(warning(policies.warn, meta, spec));
+            request.record.warn(warning(request, policies.warn, meta, spec));
         }
     }
 
@@ -123,9 +123,18 @@ impl PodSecurity {
     /// Tightening a namespace tells which of its pods would not be let in now.
     fn tell(&self, request: &AdmissionRequest<'_>, policy: Policy) {
         let mut found: BTreeMap<String, (String, usize)> = BTreeMap::new();
-        for pod in self.objects.list::<Pod>(Some(request.name)) {
+        /// Upstream's limit.
+        const MAX_CHECKED: usize = 3000;
+        let pods = self.objects.entries::<Pod>(Some(request.name), |_| true);
+        if pods.len() > MAX_CHECKED {
+            let all = pods.len();
+            request
+                .record
+                .warn([format!("new PodSecurity enforce level only checked against the first {MAX_CHECKED} of {all} existing pods")]);
+        }
+        for pod in pods.iter().take(MAX_CHECKED).filter_map(|entry| self.objects.decode_entry::<Pod>(entry)) {
             let Some(spec) = pod.spec.as_ref().filter(|spec| !self.has_exempt_class(spec)) else { continue };
-            let list = violations(policy, Some(&pod.metadata), spec);
+            let list = violations(policy.within(request.features.release()), Some(&pod.metadata), spec);
             if !list.is_empty() {
                 let short = list.iter().map(|v| v.split(" (").next().unwrap_or(v)).collect::<Vec<_>>().join(", ");
                 let entry = found.entry(short).or_insert_with(|| (pod.metadata.name.clone().unwrap_or_default(), 0));
@@ -153,14 +162,14 @@ impl PodSecurity {
 /// Tells the audit log what the namespace's mode `audit` has to say.
 fn note(request: &AdmissionRequest<'_>, policy: Policy, meta: Option<&ObjectMeta>, spec: &PodSpec) {
     if request.record.is_audited()
-        && let Some(text) = warning(policy, meta, spec)
+        && let Some(text) = warning(request, policy, meta, spec)
     {
         request.record.annotate(format!("{PREFIX}audit-violations"), text);
     }
 }
 
-fn warning(policy: Policy, meta: Option<&ObjectMeta>, spec: &PodSpec) -> Option<String> {
-    let found = violations(policy, meta, spec);
+fn warning(request: &AdmissionRequest<'_>, policy: Policy, meta: Option<&ObjectMeta>, spec: &PodSpec) -> Option<String> {
+    let found = violations(policy.within(request.features.release()), meta, spec);
     (!found.is_empty()).then(|| format!("would violate PodSecurity \"{policy}\": {}", found.join(", ")))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use api::release::Release;
 use api::{FieldErrors, Path};
 use serde::Deserialize;
 
@@ -43,6 +44,13 @@ pub struct Policy {
     pub level: Level,
     /// The minor version whose rules were asked for; `None`: the latest.
     pub minor: Option<u32>,
+}
+
+impl Policy {
+    /// The rules that are evaluated: `latest` and later versions mean those of the served release.
+    pub fn within(self, release: Release) -> Self {
+        Self { minor: Some(self.minor.unwrap_or(u32::MAX).min(release.minor().into())), ..self }
+    }
 }
 
 impl fmt::Display for Policy {
