@@ -14,6 +14,7 @@ mod complete;
 mod connection;
 mod data;
 mod describe;
+mod failover;
 mod failure;
 mod fields;
 mod files;

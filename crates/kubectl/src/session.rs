@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use client::Client;
 use client::kube::client::Body;
 use client::kube::core::Status;
 use client::patience::MayBeSilent;
@@ -16,6 +15,7 @@ use serde_json::{Map, Value};
 use tokio::sync::OnceCell;
 
 use crate::commands::{VERSION, platform};
+use crate::failover::Servers;
 use crate::failure::Refused;
 use crate::flags::{Flag, Given};
 use crate::kubeconfig::access::{Access, Pod};
@@ -54,7 +54,8 @@ pub const FLAGS: &[Flag] = &[
     Flag::text("username", "The name for basic authentication to the API server"),
     Flag::text("password", "The password for basic authentication to the API server"),
     Flag::switch("match-server-version", "Require the server version to match the client version"),
-    Flag::text("cache-dir", "Ignored: discovery results are not cached on disk"),
+    Flag::text("cache-dir", "Where the cluster's API servers are cached for failover; defaults to ~/.kube/cache. Empty disables failover"),
+    Flag::text("proxy-url", "The proxy to reach the API server through, instead of the kubeconfig's"),
     Flag::switch("disable-compression", "Ignored: compressed responses are never requested"),
     Flag::number("v", "0", "Log verbosity: 6 logs each request, 7 and 8 add headers, 9 adds responses").short('v'),
 ];
@@ -83,7 +84,7 @@ pub fn no_warnings() -> Result<()> {
 }
 
 pub struct Session {
-    client: Client,
+    servers: Servers,
     credentials: Credentials,
     /// The namespace to work in.
     pub namespace: String,
@@ -107,8 +108,7 @@ impl Session {
         access.cluster["proxy-url"] = "none".into();
         let config = client::config_of(&access.cluster, &access.user).await.context("the kubeconfig cannot be used")?;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-        let proxy = access.proxy.or_else(|| outbound::Proxy::from_environment(&config.cluster_url));
-        let client = client::through(proxy, config, &agent())?;
+        let servers = Servers::open(given, &config, access.proxy.as_ref(), &agent())?;
         let timeout = given.text("request-timeout");
         let is_time = timeout.parse::<u64>().is_ok() || base::duration::parse(timeout).is_ok();
         if !is_time {
@@ -118,7 +118,7 @@ impl Session {
         }
         let timeout = Some(given.time("request-timeout")).filter(|time| !time.is_zero());
         let session = Self {
-            client,
+            servers,
             credentials,
             namespace: access.namespace,
             namespace_is_given: given.some("namespace").is_some(),
@@ -129,7 +129,7 @@ impl Session {
         };
         if given.on("match-server-version") {
             let theirs = session.get("/version").await?["gitVersion"].as_str().unwrap_or_default().to_owned();
-            if theirs != VERSION {
+            if api::release::Release::all().all(|release| release.git_version() != theirs) {
                 return Err(anyhow!("server version ({theirs}) differs from client version ({VERSION})!"));
             }
         }
@@ -140,7 +140,7 @@ impl Session {
     #[cfg(test)]
     pub fn scripted(script: &client::script::Script) -> Self {
         Self {
-            client: script.client(),
+            servers: Servers::fixed(vec![(String::new(), script.client())]),
             credentials: Credentials::default(),
             namespace: "default".into(),
             namespace_is_given: false,
@@ -255,7 +255,7 @@ impl Session {
             if is_ours && let Some(value) = self.credentials.header().await? {
                 request.headers_mut().insert(header::AUTHORIZATION, value);
             }
-            let response = self.client.send(request).await.map_err(|error| self.unreachable(&error))?;
+            let response = self.servers.send(request).await.map_err(|error| self.unreachable(&error))?;
             if is_ours && response.status() == http::StatusCode::UNAUTHORIZED {
                 self.credentials.forget().await;
             }

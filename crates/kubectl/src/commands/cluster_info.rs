@@ -1,5 +1,8 @@
 //! `kubectl cluster-info`, and `dump`, which writes down what helps to find out why a cluster does not work.
 
+use std::fs::{DirBuilder, File};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
@@ -125,7 +128,10 @@ fn write(folder: Option<&Path>, name: &str, text: &str) -> Result<()> {
         return Ok(());
     };
     let path = folder.join(name);
-    let written = std::fs::create_dir_all(path.parent().unwrap_or(folder)).and_then(|()| std::fs::write(&path, text));
+    // Logs and pod specs may contain secrets.
+    let directory = DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(folder));
+    let written = directory
+        .and_then(|()| File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?.write_all(text.as_bytes()));
     written.map_err(|error| anyhow!("writing {}: {error}", path.display()))
 }
 
@@ -142,4 +148,16 @@ async fn logs(session: &Session, namespace: &str, name: &str, pod: &Value) -> St
         text += &format!("==== START {about}{log}==== END {about}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    fn a_dump_is_private() {
+        let directory = tempfile::tempdir().unwrap();
+        super::write(Some(directory.path()), "a/logs.txt", "secret").unwrap();
+        assert_eq!(["a", "a/logs.txt"].map(|name| directory.path().join(name).metadata().unwrap().mode() & 0o777), [0o700, 0o600]);
+    }
 }

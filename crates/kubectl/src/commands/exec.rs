@@ -45,6 +45,9 @@ async fn run(call: Call) -> Result<()> {
     if before == 0 && !from_files {
         return Err(anyhow!("pod, type/name or --filename must be specified"));
     }
+    if before > 1 {
+        notice!("Warning: ignoring the arguments between the pod and \"--\": {}", words[1..before].join(" "));
+    }
     let command = &words[before..];
     if command.is_empty() {
         return Err(anyhow!("you must specify at least one command for the container"));

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::command::{Call, Command, Completes};
 use crate::failure::Ended;
-use crate::flags::Flag;
+use crate::flags::{Flag, Given};
 use crate::output;
 use crate::resources::{Resource, Resources};
 
@@ -17,6 +17,7 @@ pub static EXPLAIN: Command = Command {
     usage: "TYPE[.FIELD]... [--recursive=FALSE|TRUE] [--api-version=api-version-group]",
     flags: &[&[
         Flag::switch("recursive", "List nested fields recursively, without descriptions").short('R'),
+        Flag::number("max-depth", "0", "With --recursive, how many levels of fields to list; 0 means all"),
         Flag::text("api-version", "The version of the kind: group/version"),
         Flag::text("output", "The format: plaintext is the only one").default("plaintext").short('o'),
     ]],
@@ -39,6 +40,7 @@ async fn run(call: Call) -> Result<()> {
     if given.text("output") != "plaintext" {
         return Err(anyhow!("unrecognized format: {}", given.text("output")));
     }
+    let levels = levels(given)?;
     let session = call.session().await?;
     let (resource, path) = match find(session.resources().await?, word, given.text("api-version")) {
         Ok(found) => found,
@@ -55,9 +57,19 @@ async fn run(call: Call) -> Result<()> {
     let address =
         address.ok_or_else(|| anyhow!("couldn't find resource for \"{}, Resource={}\"", resource.api_version(), resource.plural))?;
     let document = session.get(address).await?;
-    let (text, error) = explained(&document, resource, &path, given.on("recursive"));
+    let (text, error) = explained(&document, resource, &path, levels);
     output::write(&text);
     error.map_or(Ok(()), |error| Err(anyhow!("{error}")))
+}
+
+/// How deep to recurse; `None` without `--recursive`.
+fn levels(given: &Given) -> Result<Option<usize>> {
+    match (usize::try_from(given.number("max-depth")), given.on("recursive")) {
+        (Err(_), _) => Err(anyhow!("--max-depth must be non-negative")),
+        (Ok(0), is_recursive) => Ok(is_recursive.then_some(usize::MAX)),
+        (Ok(_), false) => Err(anyhow!("--max-depth requires --recursive")),
+        (Ok(levels), true) => Ok(Some(levels)),
+    }
 }
 
 /// The kind that a path begins with, whose group may follow, and the fields behind it.
@@ -83,7 +95,7 @@ fn find<'a, 'b>(resources: &'a Resources, word: &'b str, api_version: &str) -> R
 }
 
 /// The text, and what went wrong behind it.
-fn explained(document: &Value, resource: &Resource, path: &[&str], is_recursive: bool) -> (String, Option<String>) {
+fn explained(document: &Value, resource: &Resource, path: &[&str], levels: Option<usize>) -> (String, Option<String>) {
     let kind = json!({"group": resource.group, "kind": resource.kind, "version": resource.version});
     let group = if resource.group.is_empty() { String::new() } else { format!("GROUP:      {}\n", resource.group) };
     let header = format!("{group}KIND:       {}\nVERSION:    {}\n\n", resource.kind, resource.version);
@@ -92,7 +104,7 @@ fn explained(document: &Value, resource: &Resource, path: &[&str], is_recursive:
     let Some(schema) = schemas.and_then(|schemas| schemas.values().find(is_meant)) else {
         return (header, Some(format!("GVK {} not found in OpenAPI schema", output::go::value(&kind))));
     };
-    let explainer = Explainer { document, is_recursive };
+    let explainer = Explainer { document, levels };
     match explainer.field(schema, path, 0) {
         Some(text) => (format!("{header}{text}\n"), None),
         None => (header, Some(format!("field \"{}\" does not exist", path.last().copied().unwrap_or_default()))),
@@ -101,7 +113,7 @@ fn explained(document: &Value, resource: &Resource, path: &[&str], is_recursive:
 
 struct Explainer<'a> {
     document: &'a Value,
-    is_recursive: bool,
+    levels: Option<usize>,
 }
 
 /// Schemas that contain themselves end here.
@@ -169,7 +181,7 @@ impl<'a> Explainer<'a> {
         let mut text = String::new();
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             text += &self.line(name, field, &schema["required"], level);
-            if self.is_recursive {
+            if self.levels.is_some_and(|levels| level < levels) {
                 text += &self.fields(field, level + 1, seen);
             }
         }
@@ -194,7 +206,7 @@ impl<'a> Explainer<'a> {
             }
             text += &format!("{space}enum: {}\n", values.join(", "));
         }
-        if !self.is_recursive {
+        if self.levels.is_none() {
             let description = field["description"].as_str().filter(|text| !text.is_empty()).unwrap_or("<no description>");
             text += &format!("{}\n\n", indented(&wrapped(description, 78 - level * 2), level * 2 + 2));
         }
@@ -274,7 +286,8 @@ mod tests {
                 "inner": {"type": "array", "items": {"$ref": "#/components/schemas/io.PodSpec"}}}},
         }}});
         let pod = Resource { version: "v1".into(), kind: "Pod".into(), ..Resource::default() };
-        let explain = |path: &[&str], is_recursive| explained(&document, &pod, path, is_recursive);
+        let explain = |path: &[&str], is_recursive: bool| explained(&document, &pod, path, is_recursive.then_some(usize::MAX));
+        assert_eq!([1, 2].map(|levels| explained(&document, &pod, &[], Some(levels)).0.contains("policy")), [false, true]);
         let header = "KIND:       Pod\nVERSION:    v1\n\n";
         assert_eq!(
             explain(&[], false).0,

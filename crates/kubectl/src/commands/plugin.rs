@@ -86,9 +86,23 @@ pub fn run(words: &[String], leading: usize) -> Option<anyhow::Error> {
             continue;
         }
         if let Some(path) = folders().into_iter().map(|folder| folder.join(&name)).find(|path| can_run(path)) {
-            let error = std::process::Command::new(&path).args(&words[count..]).exec();
+            let error = std::process::Command::new(&path)
+                .args(&words[count..])
+                .env_remove(OWN_PATH)
+                .envs(own_path().map(|own| (OWN_PATH, own)))
+                .exec();
             return Some(anyhow!("running {}: {error}", path.display()));
         }
     }
     None
+}
+
+const OWN_PATH: &str = "KUBECTL_PATH";
+
+/// A link named `kubectl` to this binary. Under its real name, the binary is not kubectl.
+fn own_path() -> Option<PathBuf> {
+    let binary = std::env::current_exe().ok()?;
+    let candidates = std::env::args_os().take(1).map(PathBuf::from).chain(folders().into_iter().map(|folder| folder.join("kubectl")));
+    let mut links = candidates.filter(|path| path.ends_with("kubectl") && path.canonicalize().is_ok_and(|target| target == binary));
+    std::path::absolute(links.next()?).ok()
 }

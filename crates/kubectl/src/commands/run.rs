@@ -138,8 +138,8 @@ fn check(call: &Call, dry_run: DryRun, is_attached: bool) -> Result<()> {
     }
     check_image(image).map_err(|error| anyhow!("Invalid image name {image:?}: {error}"))?;
     let (restart, pull) = (given.text("restart"), given.text("image-pull-policy"));
-    let restart_words = format!("invalid restart policy: {restart}");
-    let pull_words = format!("invalid image pull policy: {pull}");
+    let restart_words = format!("invalid restart policy: {restart}, valid values are: Always, OnFailure, Never");
+    let pull_words = format!("invalid image pull policy: {pull}, valid values are: Always, IfNotPresent, Never");
     for (is_wrong, words) in [
         (given.on("tty") && !given.on("stdin"), "-i/--stdin is required for containers with -t/--tty=true"),
         (given.on("expose") && given.text("port").is_empty(), "--port must be set when exposing a service"),

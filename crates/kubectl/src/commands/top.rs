@@ -1,7 +1,7 @@
 //! `kubectl top`.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use anyhow::{Result, anyhow};
 use api::quantity::{self, Amount};
@@ -117,10 +117,13 @@ fn name<'a>(call: &'a Call, kind: &str) -> Result<Option<&'a str>> {
 }
 
 async fn metrics(session: &Session, path: &str, name: Option<&str>, query: &[String]) -> Result<Vec<Value>> {
-    if !session.resources().await?.iter().any(|resource| resource.group == "metrics.k8s.io") {
-        return Err(anyhow!("Metrics API not available"));
-    }
-    objects(session, &format!("/apis/metrics.k8s.io/v1beta1{path}"), name, query).await
+    let served = session
+        .resources()
+        .await?
+        .iter()
+        .find(|resource| resource.group == "metrics.k8s.io" && matches!(&*resource.version, "v1" | "v1beta1"));
+    let version = &served.ok_or_else(|| anyhow!("Metrics API not available"))?.version;
+    objects(session, &format!("/apis/metrics.k8s.io/{version}{path}"), name, query).await
 }
 
 /// The one that is named, or all that match.
@@ -188,11 +191,23 @@ struct Pod {
     total: Usage,
 }
 
+/// The metrics API does not know the fields of pods, so a field selector is applied to the pods themselves.
+async fn pod_metrics(session: &Session, path: &str, name: Option<&str>, selectors: &Selectors<'_>) -> Result<Vec<Value>> {
+    let mut used = metrics(session, path, name, &Selectors { fields: "", ..*selectors }.parameters()).await?;
+    if !selectors.fields.is_empty() && !used.is_empty() {
+        let key = |pod: &Value| (pod["metadata"]["namespace"].to_string(), object_name(pod));
+        let selected: HashSet<_> =
+            objects(session, &format!("/api/v1{path}"), None, &selectors.parameters()).await?.iter().map(key).collect();
+        used.retain(|pod| selected.contains(&key(pod)));
+    }
+    Ok(used)
+}
+
 async fn pods(call: Call) -> Result<()> {
     let (name, given, session) = (name(&call, "pod")?, &call.given, call.session().await?);
     let all_namespaces = given.on("all-namespaces");
     let root = if all_namespaces { String::new() } else { format!("/namespaces/{}", encoded(&session.namespace)) };
-    let used = metrics(session, &format!("{root}/pods"), name, &Selectors::of(given).parameters()).await?;
+    let used = pod_metrics(session, &format!("{root}/pods"), name, &Selectors::of(given)).await?;
     if used.is_empty() {
         let place = if all_namespaces { String::new() } else { format!(" in {} namespace.", session.namespace) };
         let pods = objects(session, &format!("/api/v1{root}/pods"), name, &Selectors::of(given).parameters()).await?;
@@ -255,4 +270,24 @@ fn pod_lines(given: &Given, pods: &[Pod]) -> String {
         text += &line(&[start, total].concat());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::Script;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn metrics_of_v1_are_filtered_by_the_fields_of_pods() {
+        let group = json!({"metadata": {"name": "metrics.k8s.io"},
+            "versions": [{"version": "v1", "resources": [{"resource": "pods", "responseKind": {"kind": "PodMetrics"}}]}]});
+        let discovery = json!({"kind": "APIGroupDiscoveryList", "items": [group]});
+        let [a, b] = ["a", "b"].map(|name| json!({"metadata": {"name": name}}));
+        let script = Script::new([&discovery, &discovery, &json!({"items": [a, b]}), &json!({"items": [b]})].map(Value::to_string));
+        let selectors = Selectors { labels: "", fields: "spec.nodeName=n" };
+        assert_eq!(pod_metrics(&Session::scripted(&script), "/pods", None, &selectors).await.unwrap(), [b]);
+        assert_eq!(script.requests()[2].trim_end_matches('?'), "GET /apis/metrics.k8s.io/v1/pods");
+    }
 }

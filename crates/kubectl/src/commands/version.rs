@@ -1,6 +1,7 @@
 //! `kubectl version`.
 
 use anyhow::{Result, anyhow};
+use api::release::Release;
 use serde_json::{Value, json};
 
 use crate::command::{Call, Command, Completes};
@@ -8,8 +9,8 @@ use crate::flags::Flag;
 use crate::kustomize::VERSION as KUSTOMIZE;
 use crate::output::{self, json as gojson, say, yaml};
 
-/// The version of Kubernetes whose kubectl this is.
-pub const VERSION: &str = "v1.36.0";
+/// The version of Kubernetes that this kubectl reports. It supports every release that the binary serves.
+pub const VERSION: &str = Release::DEFAULT.git_version();
 
 pub static VERSION_COMMAND: Command = Command {
     name: "version",
@@ -101,7 +102,7 @@ fn architecture(name: &str) -> &str {
     }
 }
 
-/// Client and server may be one minor version apart.
+/// The server may be one minor version away from a supported release.
 fn skew(all: &Value) -> Option<String> {
     let number = |side: &str, part: &str| {
         let text = all[side][part].as_str()?;
@@ -109,7 +110,7 @@ fn skew(all: &Value) -> Option<String> {
     };
     let version = |side| Some((number(side, "major")?, number(side, "minor")?));
     let (client, server) = (version("clientVersion")?, version("serverVersion")?);
-    (client.0 != server.0 || (client.1 - server.1).abs() > 1).then(|| {
+    (client.0 != server.0 || Release::all().all(|release| server.1.abs_diff(release.minor().into()) > 1)).then(|| {
         format!(
             "Warning: version difference between client ({}.{}) and server ({}.{}) exceeds the supported minor version skew of +/-1",
             client.0, client.1, server.0, server.1
@@ -120,6 +121,16 @@ fn skew(all: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_supported_release_is_skewed() {
+        let warns = |minor: u8| {
+            skew(&json!({"clientVersion": {"major": "1", "minor": "36"}, "serverVersion": {"major": "1", "minor": format!("{minor}+")}}))
+                .is_some()
+        };
+        assert!(!Release::all().any(|release| warns(release.minor())));
+        assert!(warns(Release::OLDEST.minor() - 2) && warns(Release::NEWEST.minor() + 2));
+    }
 
     #[test]
     fn platforms_are_gos() {

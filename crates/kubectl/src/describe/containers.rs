@@ -121,7 +121,7 @@ fn probe(probe: &Value) -> String {
     };
     let times = ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"];
     let [delay, timeout, period, success, failure] = times.map(|field| probe.number(field));
-    format!("{what} delay={delay}s timeout={timeout}s period={period}s #success={success} #failure={failure}")
+    format!("{what} delay={delay}s timeout={timeout}s period={period}s successThreshold={success} failureThreshold={failure}")
 }
 
 /// The address that is asked, its path written as Go's `net/url` does.

@@ -1,4 +1,5 @@
 //! Upstream's descriptions of small objects, as its program printed them: `testdata/x.json` is what a cluster had, `x.txt` what was printed.
+//! The lines that 1.37 changed in probes and StatefulSets follow its source instead.
 
 use std::path::Path;
 

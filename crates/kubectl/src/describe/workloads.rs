@@ -105,12 +105,23 @@ pub fn stateful_set(page: &mut Page, object: &Value, counts: &Value) {
     page.created(object);
     page.field(0, "Selector", selector(spec.at("selector")).unwrap_or_default());
     page.marks(object);
+    for (title, value) in [("Service Name", spec.text("serviceName")), ("Pod Management Policy", spec.text("podManagementPolicy"))] {
+        if !value.is_empty() {
+            page.field(0, title, value);
+        }
+    }
     page.field(0, "Replicas", format_args!("{} desired | {} total", spec.number("replicas"), object.number("status.replicas")));
     page.field(0, "Update Strategy", spec.text("updateStrategy.type"));
     let rolling = spec.at("updateStrategy.rollingUpdate");
     if rolling.has("partition") {
         page.field(1, "Partition", rolling.number("partition"));
         page.given(1, "MaxUnavailable", rolling.at("maxUnavailable"));
+    }
+    let retention = spec.at("persistentVolumeClaimRetentionPolicy");
+    if !retention.is_null() {
+        page.line(0, "Persistent Volume Claim Retention Policy:");
+        page.field(1, "WhenDeleted", retention.text("whenDeleted"));
+        page.field(1, "WhenScaled", retention.text("whenScaled"));
     }
     pods_status(page, counts);
     pods::template(page, object.at("spec.template"));

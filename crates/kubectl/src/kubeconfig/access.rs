@@ -189,8 +189,12 @@ fn replace(entry: &mut Value, given: &Given, flags: &[(&str, &[&str])]) {
 
 fn override_cluster(cluster: &mut Value, given: &Given) {
     const INSECURE: &str = "insecure-skip-tls-verify";
-    let flags: [(&str, &[&str]); 3] =
-        [("server", &["tls-server-name"]), ("tls-server-name", &[]), ("certificate-authority", &["certificate-authority-data", INSECURE])];
+    let flags: [(&str, &[&str]); 4] = [
+        ("proxy-url", &[]),
+        ("server", &["tls-server-name"]),
+        ("tls-server-name", &[]),
+        ("certificate-authority", &["certificate-authority-data", INSECURE]),
+    ];
     replace(cluster, given, &flags);
     if given.has(INSECURE) {
         cluster[INSECURE] = given.on(INSECURE).into();

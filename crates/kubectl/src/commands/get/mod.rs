@@ -57,6 +57,9 @@ async fn run(call: Call) -> Result<()> {
         return raw(&call, path).await;
     }
     let format = output::format_with_tables(given)?;
+    if given.has("label-columns") && given.text("output").starts_with("custom-columns") {
+        notice!("Warning: --label-columns has no effect with the custom-columns printer");
+    }
     if given.on("show-labels") && !matches!(format, None | Some(Format::Wide)) {
         return Err(anyhow!("--show-labels option cannot be used with {} printer", given.text("output")));
     }

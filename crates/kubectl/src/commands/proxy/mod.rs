@@ -81,6 +81,8 @@ async fn run(call: Call) -> Result<()> {
     });
     if given.on("disable-filter") && given.text("unix-socket").is_empty() {
         eprintln!("Request filter disabled, your proxy is vulnerable to XSRF attacks, please be cautious");
+    } else if !given.on("disable-filter") && ["reject-paths", "reject-methods"].iter().any(|flag| given.text(flag).is_empty()) {
+        eprintln!("Request filter has been relaxed, your proxy may be vulnerable to attacks, please be cautious");
     }
     let tasks = Tasks::new();
     if let Some(path) = given.some("unix-socket") {
