@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use api::features::Gate;
 use bytes::Bytes;
 use http::{Request, Response};
 use store::Kv;
 
 use crate::admission::{Admission, AdmissionError};
-use crate::aggregation::{self, Aggregation};
+use crate::aggregation::{self, Aggregation, Peers};
 use crate::audit::{self, Audit};
 use crate::auth::{Auth, AuthError};
 use crate::cache::{Cache, Objects};
@@ -25,10 +26,12 @@ use crate::effects::bootstrap::KubernetesService;
 use crate::effects::{Effects, Leases};
 use crate::egress::Egress;
 use crate::fairness::{self, Fairness};
+use crate::identity::ServerIdentity;
 use crate::metrics::{Metrics, Scrape};
 use crate::options::Options;
 use crate::pipeline::{self, Core};
 use crate::proxying::Kubelets;
+use crate::recent_clients::RecentClients;
 use crate::resource_metrics;
 use crate::storage::rotation::Rotation;
 use crate::storage::{Storage, StorageOptions};
@@ -105,9 +108,13 @@ impl ApiServer {
         let cache = Arc::new(Cache::new(storage.clone(), others.collect(), tables.clone()));
         let objects = Objects { cache: cache.clone(), table };
         let egress = Egress::load(options.egress_selector_config_file.as_deref()).map_err(StartError::Flags)?;
-        let callouts = Arc::new(Callouts::new(objects.clone(), Arc::new(egress)));
-        let auth = Auth::new(&options.auth, &options.features(), &objects, &callouts)?;
-        let mut admission = Admission::new(&options.admission, &objects, &auth, &callouts, &options.features())?;
+        let features = options.features();
+        if !features.has(Gate::RemoteRequestHeaderUID) && !std::mem::take(&mut options.auth.requestheader_uid_headers).is_empty() {
+            tracing::warn!("--requestheader-uid-headers is ignored: the RemoteRequestHeaderUID feature gate is disabled");
+        }
+        let callouts = Arc::new(Callouts::new(objects.clone(), Arc::new(egress), &features));
+        let auth = Auth::new(&options.auth, &features, &objects, &callouts)?;
+        let mut admission = Admission::new(&options.admission, &objects, &auth, &callouts, &features)?;
         if let Some(isolation) = &options.auth.node_isolation {
             admission.prepend(Box::new(crate::node_isolation::Limits::new(&objects, isolation, &options)));
         }
@@ -122,7 +129,7 @@ impl ApiServer {
         let (table, storage) = laid_out(&options, kv)?;
         let tables = Arc::new(Tables::new(table.clone()));
         let cache = Arc::new(Cache::new(storage.clone(), Vec::new(), tables.clone()));
-        let callouts = Arc::new(Callouts::new(Objects { cache, table }, Arc::default()));
+        let callouts = Arc::new(Callouts::new(Objects { cache, table }, Arc::default(), &options.features()));
         Self::with(options, storage, tables, Auth::allow_all(), Admission::default(), callouts)
     }
 
@@ -137,25 +144,32 @@ impl ApiServer {
         options.check().map_err(StartError::Flags)?;
         let idle = options.idle();
         if !idle.is_empty() {
-            tracing::info!(flags = idle.join(","), "these flags and features have no effect here");
+            tracing::info!(flags = idle.join(","), "these flags have no effect here");
         }
+        let features = options.features();
+        features.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let aggregation = Arc::new(Aggregation::new(&options, callouts.clone()).map_err(StartError::Flags)?);
         let metrics = Metrics::new();
         let fairness = Fairness::new(&options, &mut metrics.registry.write()).map_err(StartError::Flags)?;
+        let peers = Peers::new(&mut metrics.registry.write());
         let audits = audit::AuditMetrics::new(&mut metrics.registry.write());
         {
             let mut registry = metrics.registry.write();
             admission.meters.register(&mut registry);
+            callouts.objects().cache.register_metrics(&mut registry);
             let help = "Remaining lifetime of client certificates used for authentication";
             registry.register("apiserver_client_certificate_expiration_seconds", help, auth.certificates_left.clone());
             let help = "Number of times an aggregated API server became unavailable";
             registry.register("aggregator_unavailable_apiservice_total", help, aggregation.losses.clone());
-            registry.register_collector(Box::new(Scrape { objects: callouts.objects().clone(), features: options.features() }));
+            registry.register_collector(Box::new(Scrape { objects: callouts.objects().clone() }));
             registry.register_collector(Box::new(storage.meters()));
         }
         let core = Core {
             edge: Edge::new(&options.connections).map_err(StartError::Flags)?,
-            started: base::clock::now(),
+            diagnostics: serve::Diagnostics::new("kube-apiserver", features.clone(), options.command_line.flags()),
+            identity: features.has(Gate::APIServerIdentity).then(|| ServerIdentity::new(options.hostname.clone())),
+            peers,
+            recent_clients: RecentClients::new(&callouts.objects().rows(), &features),
             traces: Traces::load(options.tracing_config_file.as_deref(), callouts.egress().clone()).map_err(StartError::Flags)?,
             audit: Audit::new(&options.audit, &callouts, audits).map_err(StartError::Flags)?,
             objects: callouts.objects().clone(),
@@ -173,6 +187,7 @@ impl ApiServer {
             connections: tokio_util::task::TaskTracker::new(),
             stop: tokio_util::sync::CancellationToken::new(),
             options,
+            features,
             rotation: Rotation::new(storage.clone()),
             storage,
             table,
@@ -191,6 +206,10 @@ impl ApiServer {
 
     pub fn client(&self, user: client::InProcessUser) -> kube::Client {
         client::in_process(self.service(), user)
+    }
+
+    fn loopback_client(&self) -> kube::Client {
+        self.client(client::InProcessUser::new("system:apiserver", &["system:masters", "system:authenticated"]).running("kube-apiserver"))
     }
 
     pub fn objects(&self) -> Objects {
@@ -270,11 +289,11 @@ impl ApiServer {
         let (storage, reloads) = (core.storage.clone(), core.options.encryption_provider_config_automatic_reload);
         tasks.spawn("apiserver-encryption-keys", async move { storage.follow_keys(reloads).await });
         self.maintain_storage(tasks);
+        core.cache.start_consistency_checks(&core.features, tasks);
         core.effects.start(core.storage.clone(), core.objects.clone(), tasks);
-        let user = client::InProcessUser::new("system:apiserver", &["system:masters", "system:authenticated"]).running("kube-apiserver");
-        let client = self.client(user);
+        let client = self.loopback_client();
         crate::effects::bootstrap::system_namespaces(&client).await.map_err(|error| StartError::Bootstrap(error.to_string()))?;
-        core.auth.bootstrap(&client, &core.options.features(), tasks).await?;
+        core.auth.bootstrap(&client, &core.features, tasks).await?;
         core.admission.bootstrap(&client, tasks).await?;
         fairness::defaults(&client, &core.objects).await.map_err(|error| StartError::Bootstrap(error.to_string()))?;
         let mut service = KubernetesService::new(client.clone(), core.storage.clone(), &core.options, port);
@@ -329,8 +348,19 @@ impl ApiServer {
         let core = self.core.clone();
         let connections = tasks.clone();
         tasks.spawn_critical("apiserver-listener", async move { tls::accept(listener, config, core, connections).await });
+        self.join_peers(bound.port(), tasks);
         tracing::info!(address = %bound, "kube-apiserver serves");
         Ok(bound)
+    }
+
+    /// Publishes this server's identity Lease, and follows those of the others.
+    fn join_peers(&self, port: u16, tasks: &base::Tasks) {
+        let core = &self.core;
+        let Some(identity) = &core.identity else { return };
+        identity.start(self.loopback_client(), &core.objects, core.options.peer_address(port), tasks);
+        if let Some(ca_file) = core.options.peer_ca() {
+            tasks.spawn("apiserver-peers", Peers::follow(core.clone(), ca_file.clone()));
+        }
     }
 }
 

@@ -32,7 +32,11 @@ pub async fn offer_of(extension: &Extension) -> Result<Value, String> {
 }
 
 pub async fn get(remote: &Remote, path: &str) -> Result<Value, String> {
-    let mut request = Request::get(path).header(ACCEPT, HeaderValue::from_static("application/json"));
+    get_as(remote, path, "application/json").await
+}
+
+pub async fn get_as(remote: &Remote, path: &str, accept: &'static str) -> Result<Value, String> {
+    let mut request = Request::get(path).header(ACCEPT, HeaderValue::from_static(accept));
     if let Some(headers) = request.headers_mut() {
         // Whoever may do everything may look.
         let user = UserInfo { name: "system:kube-aggregator".into(), groups: vec!["system:masters".into()], ..UserInfo::default() };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::features::Gate;
 use api::{Reason, StatusError};
 use http::header::{HeaderMap, HeaderName, HeaderValue, LOCATION};
 use http::{Request, Response};
@@ -34,6 +35,9 @@ impl Extension {
         let client = request.extensions().get::<PeerAddress>().map(|peer| peer.0.ip());
         through::forwarded(request.headers_mut(), &path, client);
         name_user(request.headers_mut(), user);
+        if !core.features.has(Gate::RemoteRequestHeaderUID) {
+            request.headers_mut().remove("x-remote-uid");
+        }
         let limit = match core.options.request_timeout {
             _ if path == self.root() => DISCOVERY_TIMEOUT,
             limit if is_watch || limit.is_zero() => Duration::MAX,

@@ -5,6 +5,7 @@ mod ask;
 mod availability;
 mod documents;
 mod forward;
+mod peers;
 mod reconciler;
 mod registration;
 mod trust;
@@ -22,6 +23,7 @@ use serde_json::Value;
 
 pub use availability::is_available;
 pub use documents::{Description, Merged};
+pub use peers::Peers;
 pub use reconciler::keep;
 
 use crate::Objects;

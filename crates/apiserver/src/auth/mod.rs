@@ -202,7 +202,7 @@ pub struct Auth {
 /// Half an hour to a year.
 fn certificates_left() -> Histogram {
     let hours = [0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
-    Histogram::new(std::iter::once(0.0).chain(hours.map(|hours| hours * 3600.0)))
+    serve::histogram(std::iter::once(0.0).chain(hours.map(|hours| hours * 3600.0)))
 }
 
 impl Auth {
@@ -243,8 +243,7 @@ impl Auth {
         let issuers = Arc::new(jwt::Issuers::new(options, callouts)?);
         let tokens = Arc::new(authenticate::Tokens::new(options, accounts.clone(), objects, issuers.clone(), callouts)?);
         let certificates_left = certificates_left();
-        let narrowly = features.has("ConstrainedImpersonation");
-        let chain = authenticate::Chain::new(options, tokens.clone(), authorizer.clone(), anonymous, narrowly, &certificates_left)?;
+        let chain = authenticate::Chain::new(options, tokens.clone(), authorizer.clone(), anonymous, features, &certificates_left)?;
         let chain = Arc::new(chain);
         Ok(Self {
             authenticator: chain.clone(),
@@ -265,6 +264,11 @@ impl Auth {
             issuers.start(tasks);
             authorizers.start(tasks);
         }
+    }
+
+    /// `server` is the value of the label `apiserver_id_hash`.
+    pub(crate) fn jwks_metrics(&self, server: &str) -> String {
+        self.living.as_ref().map(|(issuers, ..)| issuers.jwks_metrics(server)).unwrap_or_default()
     }
 
     /// Must succeed before anybody is let in.

@@ -1,41 +1,38 @@
 //! `/flagz` and `/statusz`: how this process was started and how it does, for people to read (component-base/zpages). `/debug/flags`: what they may change
 //! while it runs (apiserver/pkg/server/routes/flags.go).
 
-use std::fmt::Write;
 use std::num::IntErrorKind;
 
-use api::StatusError;
-use http::header::ACCEPT;
+use api::features::Gate;
 use http::{HeaderValue, Method, Request, Response};
+use http_body_util::BodyExt;
 
-use super::GIT_VERSION;
+use crate::metrics::hash_label;
 use crate::pipeline::Core;
 use crate::transport::body::Body;
-use crate::transport::response::{self, no_such_page, not_acceptable};
+use crate::transport::response::{self, no_such_page};
 
-const WARNING: &str = "Warning: This endpoint is not meant to be machine parseable, has no formatting compatibility guarantees and is for debugging \
-                       purposes only.";
-const PATHS: &str = "/flagz /healthz /livez /metrics /readyz /statusz /version";
+const PATHS: [&str; 5] = ["/healthz", "/livez", "/metrics", "/readyz", "/version"];
 const CHANGEABLE: &str = "<html><head><title>/debug/flags/</title></head><body>Flags that a PUT sets:<ul><li>v</li></ul></body></html>\n";
 
-pub fn flags(core: &Core, request: &Request<()>) -> Result<Response<Body>, StatusError> {
-    let mut text = format!("\nkube-apiserver flags\n{WARNING}\n\n");
-    for (name, value) in &core.options.further.all {
-        // Writing to a text does not fail.
-        _ = writeln!(text, "{name}={value}");
-    }
-    page(request, text)
+/// `/flagz`, `/statusz` and `/metrics`.
+pub async fn diagnostics(core: &Core, request: &Request<()>) -> Response<Body> {
+    let page = match request.uri().path().trim_end_matches('/') {
+        "/metrics" => Some(core.diagnostics.metrics(request.headers(), |page| metrics(core, page))),
+        path => core.diagnostics.page(path, request.headers(), &PATHS),
+    };
+    let Some((head, body)) = page.map(Response::into_parts) else { return no_such_page() };
+    let Ok(body) = body.collect().await;
+    Response::from_parts(head, body.to_bytes().into())
 }
 
-pub fn status(core: &Core, request: &Request<()>) -> Result<Response<Body>, StatusError> {
-    let seconds = base::clock::now().as_second() - core.started.as_second();
-    let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    let (started, version) = (core.started.strftime("%a %b %e %H:%M:%S UTC %Y"), GIT_VERSION.trim_start_matches('v'));
-    let text = format!(
-        "\nkube-apiserver statusz\n{WARNING}\n\nStarted: {started}\nUp: {hours} hr {minutes:02} min {seconds:02} sec\nGo version: none\n\
-         Binary version: {version}\nEmulation version: 1.36\nPaths: {PATHS}\n"
-    );
-    page(request, text)
+fn metrics(core: &Core, page: &mut serve::Exposition) -> std::fmt::Result {
+    page.add_registry(&core.metrics.registry.read())?;
+    let server = core.identity.as_ref().map(|identity| hash_label(identity.id.as_bytes())).unwrap_or_default();
+    if core.features.has(Gate::StructuredAuthenticationConfigurationJWKSMetrics) {
+        page.add_text(&core.auth.jwks_metrics(&server))?;
+    }
+    page.add_text(&core.admission.manifest_metrics(&server))
 }
 
 /// A page of `/debug/flags`; `rest` is what follows that in its path.
@@ -62,11 +59,4 @@ fn set_verbosity(text: &str) -> Response<Body> {
             response::text(400, format!("failed set klog.logging.verbosity {text}: strconv.ParseInt: parsing {text:?}: {cause}\n"))
         }
     }
-}
-
-/// Only for those who take plain text.
-fn page(request: &Request<()>, text: String) -> Result<Response<Body>, StatusError> {
-    let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("*/*");
-    let takes = |clause: &str| matches!(clause.split(';').next().unwrap_or_default().trim(), "" | "*/*" | "text/*" | "text/plain");
-    if accept.split(',').any(takes) { Ok(response::text(200, text)) } else { Err(not_acceptable()) }
 }

@@ -103,11 +103,11 @@ pub struct AdmissionMetrics {
 }
 
 fn seconds() -> Histogram {
-    Histogram::new([0.005, 0.025, 0.1, 0.5, 1.0, 2.5])
+    serve::histogram([0.005, 0.025, 0.1, 0.5, 1.0, 2.5])
 }
 
 fn webhook_seconds() -> Histogram {
-    Histogram::new([0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0])
+    serve::histogram([0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0])
 }
 
 impl Default for AdmissionMetrics {

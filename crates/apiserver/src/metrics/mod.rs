@@ -18,6 +18,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+use sha2::{Digest, Sha256};
 
 pub use scrape::Scrape;
 
@@ -146,15 +147,15 @@ const SECONDS: [f64; 23] =
     [0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0];
 
 fn seconds() -> Histogram {
-    Histogram::new(SECONDS)
+    serve::histogram(SECONDS)
 }
 
 fn own_seconds() -> Histogram {
-    Histogram::new([0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0])
+    serve::histogram([0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0])
 }
 
 fn bytes() -> Histogram {
-    Histogram::new((3..10).map(|power| 10f64.powi(power)))
+    serve::histogram((3..10).map(|power| 10f64.powi(power)))
 }
 
 impl Metrics {
@@ -256,12 +257,13 @@ impl Metrics {
         meters.own_durations.observe(course.took.saturating_sub(course.waited).as_secs_f64());
         if matches!(labels.verb, "GET" | "LIST") { response.map(|body| measured(body, &meters.sizes)) } else { response }
     }
+}
 
-    pub fn text(&self) -> Result<String, std::fmt::Error> {
-        let mut out = String::new();
-        prometheus_client::encoding::text::encode(&mut out, &self.registry.read())?;
-        Ok(base::scrape::plain(&out) + &client::metrics::text() + &base::process::text())
-    }
+/// The value of labels such as `apiserver_id_hash`.
+pub fn hash_label(bytes: &[u8]) -> String {
+    let mut label = "sha256:".to_owned();
+    label.extend(Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")));
+    label
 }
 
 /// Notes the length of what is sent piece by piece when the last one is gone.

@@ -1,4 +1,4 @@
-//! What is only looked up when somebody asks for it: how many objects there are, which other API servers are missing, what this server is.
+//! What is only looked up when somebody asks for it: how many objects there are, which other API servers are missing.
 
 use std::fmt;
 
@@ -8,11 +8,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use crate::Objects;
-use crate::discovery::GIT_VERSION;
 
 pub struct Scrape {
     pub objects: Objects,
-    pub features: api::features::Features,
 }
 
 impl fmt::Debug for Scrape {
@@ -52,16 +50,6 @@ impl Collector for Scrape {
             let is_there = crate::aggregation::is_available(service);
             ([("name", service.metadata.name.as_deref().unwrap_or_default())], usize::from(!is_there))
         });
-        gauge(encoder, "aggregator_unavailable_apiservice", "API servers that cannot be reached, by APIService", missing)?;
-
-        let features = self.features.all().map(|(name, stage, is_on)| {
-            let stage = if stage == "ga" { String::new() } else { stage.to_uppercase() };
-            ([("name", name.to_owned()), ("stage", stage)], usize::from(is_on))
-        });
-        gauge(encoder, "kubernetes_feature_enabled", "Features by their stage", features)?;
-        let tasks = tokio::runtime::Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks());
-        encoder.encode_descriptor("go_goroutines", "Live async tasks", None, MetricType::Gauge)?.encode_gauge(&(tasks as u64))?;
-        let build = [("major", "1"), ("minor", "36"), ("git_version", GIT_VERSION), ("compiler", "rustc")];
-        gauge(encoder, "kubernetes_build_info", "Build information", [(build, 1)])
+        gauge(encoder, "aggregator_unavailable_apiservice", "API servers that cannot be reached, by APIService", missing)
     }
 }

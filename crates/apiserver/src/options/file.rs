@@ -34,7 +34,7 @@ pub fn load<T: DeserializeOwned>(flag: &str, path: &Path, kind: &str, versions: 
 }
 
 /// How often files are looked at that may change while the server runs.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// A file whose changes hold while the server runs.
 #[derive(Clone, Debug)]

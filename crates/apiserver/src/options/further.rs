@@ -1,8 +1,7 @@
 //! Upstream's other flags: those that mean nothing here are taken, which the log says, and those that ask for what is not there stop the start.
 //! docs/reference/kube-apiserver.md lists them.
 
-use base::flags::{self, Flags, Table};
-use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
+use base::flags::{Flags, Table};
 
 /// Name, the values that ask for nothing, and why others have no effect.
 pub const IGNORED: Flags = &[
@@ -17,7 +16,7 @@ pub const IGNORED: Flags = &[
     ("default-watch-cache-size", &[], "the cache keeps as much history as its watches need"),
     ("delete-collection-workers", &[], "the objects of a collection are deleted together"),
     ("disabled-metrics", &[], "all metrics are served"),
-    ("emulation-forward-compatible", &["false"], "only one version can be emulated"),
+    ("emulation-forward-compatible", &["false"], "only the APIs of the emulated version are served"),
     ("enable-aggregator-routing", &[], "aggregated API servers are always reached by their endpoint IPs"),
     ("enable-logs-handler", &["false"], "the files of the host are not served"),
     ("etcd-count-metric-poll-period", &[], "nothing has to be counted in the datastore"),
@@ -31,12 +30,9 @@ pub const IGNORED: Flags = &[
     ("log-json-split-stream", &["false"], "the log is one stream"),
     ("log-text-info-buffer-size", &[], "logs are unbuffered"),
     ("log-text-split-stream", &["false"], "the log is one stream"),
-    ("min-compatibility-version", &[], "only one version can be emulated"),
-    ("peer-advertise-ip", &[], "requests are not passed to other servers of another version"),
-    ("peer-advertise-port", &[], "requests are not passed to other servers of another version"),
-    ("peer-ca-file", &[], "requests are not passed to other servers of another version"),
+    ("min-compatibility-version", &[], "storage versions follow --emulated-version"),
     ("permit-address-sharing", &["true"], "addresses are always shared"),
-    ("runtime-config-emulation-forward-compatible", &["false"], "only one version can be emulated"),
+    ("runtime-config-emulation-forward-compatible", &["false"], "only the APIs of the emulated version are served"),
     ("service-account-lookup", &["true"], "the service account of a token is always looked up"),
     ("show-hidden-metrics-for-version", &[], "no metric is hidden"),
     ("shutdown-send-retry-after", &["false"], "the server accepts no connections during shutdown"),
@@ -50,7 +46,6 @@ pub const IGNORED: Flags = &[
 /// Name, the values that may be given, and why others stop the start.
 pub const REFUSED: Flags = &[
     ("admission-control", &[], "use --enable-admission-plugins and --disable-admission-plugins"),
-    ("emulated-version", &["1.36", "kube=1.36"], "only v1.36 is supported"),
     ("storage-backend", &["", "etcd3"], "allowed values: etcd3"),
 ];
 
@@ -60,54 +55,6 @@ pub struct Taken;
 impl Table for Taken {
     const IGNORED: &[Flags] = &[IGNORED];
     const REFUSED: &[Flags] = &[REFUSED];
-}
-
-/// What was given of all this, and of the whole command line.
-#[derive(Clone, Debug, Default)]
-pub struct Further {
-    given: flags::Further<Taken>,
-    /// Every flag with its value, for `/flagz`.
-    pub all: Vec<(String, String)>,
-}
-
-impl Further {
-    /// The names of those that have no effect.
-    pub fn ignored(&self) -> Vec<&'static str> {
-        self.given.ignored()
-    }
-
-    pub fn check(&self) -> Result<(), String> {
-        self.given.check()
-    }
-}
-
-impl Args for Further {
-    fn augment_args(command: Command) -> Command {
-        flags::Further::<Taken>::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for Further {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        // Fields may have other names than their flags.
-        let command = super::Options::augment_args(Command::new("kube-apiserver"));
-        let told = |flag: &Arg| {
-            let values = matches.try_get_raw(flag.get_id().as_str()).ok()??.map(|value| value.to_string_lossy());
-            Some((flag.get_long()?.to_owned(), values.collect::<Vec<_>>().join(",")))
-        };
-        let mut all: Vec<_> = command.get_arguments().filter_map(told).collect();
-        all.sort();
-        Ok(Self { given: flags::Further::from_arg_matches(matches)?, all })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
 }
 
 #[cfg(test)]

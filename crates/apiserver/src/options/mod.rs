@@ -9,7 +9,8 @@ mod served;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use api::features::Features;
+use api::features::{Features, Gate};
+use api::release::Release;
 use clap::Args;
 
 use crate::admission::AdmissionOptions;
@@ -18,13 +19,17 @@ use crate::auth::AuthOptions;
 use crate::storage::MediaType;
 pub use connections::ConnectionOptions;
 pub use elsewhere::Elsewhere;
-pub use further::Further;
 
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// Comes first, as it tells the whole command line: what the others read is taken out of it.
     #[command(flatten)]
-    pub further: Further,
+    pub command_line: serve::CommandLine<Self>,
+    #[command(flatten)]
+    pub further: base::flags::Further<further::Taken>,
+    /// Names the identity Lease. The default is the kernel's host name.
+    #[arg(skip)]
+    pub hostname: Option<String>,
     /// Whether the rest of the control plane runs in this process, where no port answers for it.
     #[arg(skip)]
     pub shares_process: bool,
@@ -123,6 +128,15 @@ pub struct Options {
     pub proxy_client_cert_file: Option<PathBuf>,
     #[arg(long)]
     pub proxy_client_key_file: Option<PathBuf>,
+    /// CA bundle that verifies the other API servers. With it, requests for built-in resources that only they serve are forwarded to them.
+    #[arg(long, value_parser = |text: &str| text.parse::<PathBuf>())]
+    pub peer_ca_file: Option<PathBuf>,
+    /// IP address at which other API servers reach this one; defaults to the advertised address.
+    #[arg(long, default_value = "")]
+    pub peer_advertise_ip: String,
+    /// Port at which other API servers reach this one; defaults to --secure-port.
+    #[arg(long, default_value = "")]
+    pub peer_advertise_port: String,
     /// Endpoint reconciler of the kubernetes Service: `lease` (or `master-count`), or `none` to manage the endpoints externally.
     #[arg(long, default_value = "lease", value_parser = ["lease", "master-count", "none"])]
     pub endpoint_reconciler_type: String,
@@ -157,6 +171,9 @@ pub struct Options {
     /// Whether /debug/flags is served. There are no profiles.
     #[arg(long, num_args = 0..=1, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
     pub profiling: bool,
+    /// The Kubernetes version to serve.
+    #[arg(long, value_parser = Release::emulated, default_value_t)]
+    pub emulated_version: Release,
     /// Feature gates: NAME=true,...
     #[arg(long, value_delimiter = ',')]
     pub feature_gates: Vec<String>,
@@ -165,31 +182,15 @@ pub struct Options {
     pub runtime_config: Vec<String>,
 }
 
-/// Features that change something here, beside those that switch APIs on.
-const ACTING: &[&str] = &[
-    "AllowUnsafeMalformedObjectDeletion",
-    "AuthorizePodWebsocketUpgradeCreatePermission",
-    "ConstrainedImpersonation",
-    "DRAExtendedResource",
-    "DRAWorkloadResourceClaims",
-    "GangScheduling",
-    "HPAScaleToZero",
-    "NodeDeclaredFeatures",
-    "PodTopologyLabelsAdmission",
-    "ServiceAccountNodeAudienceRestriction",
-    "TokenRequestServiceAccountUIDValidation",
-    "TopologyAwareWorkloadScheduling",
-    "UnauthenticatedHTTP2DOSMitigation",
-    "WorkloadAwarePreemption",
-    "WorkloadWithJob",
-];
-
 impl Options {
     /// Refuses what asks for a protection that is not there.
     pub fn check(&self) -> Result<(), String> {
         self.further.check()?;
         self.rows()?;
         self.elsewhere()?;
+        if self.auth.service_account_signing_endpoint.is_some() && !self.features().has(Gate::ExternalServiceAccountTokenSigner) {
+            return Err("--service-account-signing-endpoint requires the ExternalServiceAccountTokenSigner feature gate".into());
+        }
         self.connections.check()
     }
 
@@ -200,7 +201,7 @@ impl Options {
 
     /// The kinds that `--runtime-config` and `--feature-gates` leave.
     pub fn rows(&self) -> Result<Vec<&'static dyn kinds::Row>, String> {
-        let features = Features::parse(&self.feature_gates)?;
+        let features = Features::parse(self.emulated_version, &self.feature_gates).map_err(|error| error.to_string())?;
         served::rows(&self.runtime_config, &features).map_err(|error| format!("--runtime-config: {error}"))
     }
 
@@ -216,19 +217,34 @@ impl Options {
         Some(format!("https://{host}/openid/v1/jwks"))
     }
 
-    /// They were checked before.
+    /// For startup, after [`Self::check`]. Requests use `Core::features`.
     pub fn features(&self) -> Features {
-        Features::parse(&self.feature_gates).unwrap_or_default()
+        Features::parse(self.emulated_version, &self.feature_gates).unwrap_or_else(|_| Features::of(self.emulated_version))
     }
 
-    pub fn has_feature(&self, name: &str) -> bool {
-        self.features().has(name)
+    /// `--peer-ca-file`, if everything else that the peer proxy needs is present.
+    pub(crate) fn peer_ca(&self) -> Option<&PathBuf> {
+        let features = self.features();
+        let is_enabled = features.has(Gate::UnknownVersionInteroperabilityProxy) && features.has(Gate::APIServerIdentity);
+        self.peer_ca_file.as_ref().filter(|file| is_enabled && self.proxy_client_cert_file.is_some() && !file.as_os_str().is_empty())
+    }
+
+    /// Where other API servers reach this one, which listens on `port`.
+    pub(crate) fn peer_address(&self, port: u16) -> Option<SocketAddr> {
+        let ip = self.peer_advertise_ip.parse().ok().or_else(|| crate::effects::bootstrap::advertised(self))?;
+        Some(SocketAddr::new(ip, self.peer_advertise_port.parse().unwrap_or(port)))
     }
 
     /// What was asked for and has no effect.
     pub fn idle(&self) -> Vec<String> {
-        let acting = [served::acting(), ACTING.to_vec()].concat();
-        let named = self.further.ignored().into_iter().chain(self.features().idle(&acting)).map(str::to_owned);
+        // Upstream refuses these, but earlier releases started with them.
+        let unusable = [
+            ("peer-ca-file", self.peer_ca_file.is_some() && self.peer_ca().is_none()),
+            ("peer-advertise-ip", !self.peer_advertise_ip.is_empty() && self.peer_advertise_ip.parse::<IpAddr>().is_err()),
+            ("peer-advertise-port", !self.peer_advertise_port.is_empty() && self.peer_advertise_port.parse::<u16>().is_err()),
+        ];
+        let unusable = unusable.into_iter().filter_map(|(name, is_unusable)| is_unusable.then_some(name));
+        let named = self.further.ignored().into_iter().chain(unusable).map(str::to_owned);
         let nowhere = elsewhere::read(&self.etcd_servers_overrides).map(|(_, idle)| idle).unwrap_or_default();
         named.chain(nowhere.iter().map(|name| format!("etcd-servers-overrides={name}"))).collect()
     }
@@ -258,7 +274,7 @@ mod tests {
     #[test]
     fn flags_without_effect_are_named() {
         let check = |flags: &[&str], expected: &[&str]| assert_eq!(parse(flags).idle(), expected, "{flags:?}");
-        check(&["--feature-gates=WatchList=true,PodsAPI=true,ClusterTrustBundle=true", "--runtime-config=api/all=true"], &["PodsAPI"]);
+        check(&["--peer-ca-file=ca.crt", "--peer-advertise-ip=", "--peer-advertise-port=x"], &["peer-ca-file", "peer-advertise-port"]);
         check(&["--profiling=false", "--watch-cache", "--v=2", "--logging-format=json"], &[]);
         check(&["--contention-profiling", "--apiserver-count=2"], &["apiserver-count", "contention-profiling"]);
         let overrides = "--etcd-servers-overrides=/events#http://a,example.com/things#http://a";
@@ -280,6 +296,12 @@ mod tests {
         check("--tls-min-version=VersionTLS14", Some("unknown tls version"));
         check("--tls-cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", None);
         check("--tls-cipher-suites=FAST", Some("unexpected TLS cipher suite"));
+        let signer = [
+            "--emulated-version=1.35",
+            "--service-account-signing-endpoint=@signer",
+            "--feature-gates=ExternalServiceAccountTokenSigner=false",
+        ];
+        assert!(parse(&signer[..2]).check().is_ok() && parse(&signer).check().is_err());
         check("--goaway-chance=0.1", Some("greater than 0.02"));
         check("--strict-transport-security-directives=max-age=5,preload", None);
         check("--strict-transport-security-directives=forever", Some("allowed values"));
@@ -294,8 +316,8 @@ mod tests {
         use clap::Command;
         let command = Options::augment_args(Command::new("kube-apiserver"));
         let names: Vec<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
-        let all = parse(&["--event-ttl=2h"]).further.all;
-        assert!(all.contains(&("event-ttl".into(), "2h".into())), "{all:?}");
+        let all = parse(&["--event-ttl=2h"]).command_line.flags();
+        assert_eq!(all["event-ttl"], "2h");
         let unknown: Vec<_> = all.iter().filter(|(name, _)| !names.contains(&name.as_str())).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
     }

@@ -117,7 +117,7 @@ async fn impersonate(core: &Core, parts: &Parts, asked: &Asked, user: &UserInfo)
         ("", "nodes", "proxy") => stream::upgrade::requested(&parts.headers).is_some(),
         _ => false,
     };
-    if is_stream && core.options.has_feature(crate::proxying::STREAMS_NEED_CREATE) {
+    if is_stream && core.features.has(crate::proxying::STREAMS_NEED_CREATE) {
         core.auth.authenticator.impersonate(parts, &Attributes { verb: "create", ..attributes }).await?;
     }
     Ok(Some(other))

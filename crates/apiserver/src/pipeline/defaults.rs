@@ -243,7 +243,7 @@ async fn keep_custom_resources(call: &Call, new: &mut Draft, old: &Draft) -> Res
         stored.extend(added);
     }
     let mut errors = FieldErrors::default();
-    kinds::validation::changed(&*call.resource.row, "", new.object(), old.object(), &mut errors);
+    kinds::validation::changed(&*call.resource.row, "", new.object(), old.object(), &mut errors, &call.core.features);
     write::invalid(call, call.name(), &errors)?;
     stages::admit(call, Step::new(Operation::Update, call.name(), call.is_dry_run()?), Some(&mut new.clone()), Some(old)).await
 }

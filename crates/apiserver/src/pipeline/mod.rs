@@ -3,6 +3,7 @@
 mod audited;
 mod body;
 mod call;
+mod certificates;
 pub mod cluster_id;
 mod components;
 pub(crate) mod convert;
@@ -58,6 +59,7 @@ use crate::effects::{Effects, Leases};
 use crate::fairness::{self, Assignment, Fairness, Width};
 use crate::metrics::{Course, Labels, Metrics};
 use crate::options::Options;
+use crate::recent_clients::{self, RecentClients};
 use crate::record::Record;
 use crate::storage::{Storage, rotation};
 use crate::table::Resource;
@@ -73,6 +75,7 @@ use crate::transport::websocket;
 /// All that requests share.
 pub struct Core {
     pub options: Options,
+    pub features: api::features::Features,
     /// The store of all that is in no other.
     pub storage: Arc<Storage>,
     pub rotation: rotation::Rotation,
@@ -91,7 +94,11 @@ pub struct Core {
     pub leases: Leases,
     pub metrics: Metrics,
     pub edge: Edge,
-    pub started: jiff::Timestamp,
+    pub diagnostics: serve::Diagnostics,
+    /// `None` if the APIServerIdentity gate is off.
+    pub identity: Option<crate::identity::ServerIdentity>,
+    pub peers: crate::aggregation::Peers,
+    pub recent_clients: RecentClients,
     pub fairness: Arc<Fairness>,
     pub pace: fairness::Pace,
     pub discovery: crate::discovery::Discovery,
@@ -182,8 +189,9 @@ async fn serve(
         return extension.serve(core, &user, Request::from_parts(parts, body)).boxed().await;
     }
     let Some(resource) = core.table.now().find(&path.group, &path.version, &path.resource).cloned() else {
-        return Ok(not_in_group(&path.group));
+        return core.peers.serve(core, &user, &path, Request::from_parts(parts, body)).boxed().await;
     };
+    core.recent_clients.record(&resource, &user, &parts);
     seen.labels = Some(Labels::of(&resource, &path, verb));
     seen.is_dry_run = query.has("dryRun");
     if !fits_scope(&resource, &path, verb) {
@@ -273,7 +281,9 @@ fn width(core: &Core, asked: &Attributes<'_>, query: &Query, most: usize) -> Wid
     }
     let table = core.table.now();
     let resource = table.find(asked.group, asked.version, asked.resource);
-    resource.and_then(|resource| resource.collection.as_ref()).map_or(Width::ONE, |held| Width::of(asked, query, held, most))
+    resource
+        .and_then(|resource| resource.collection.as_ref())
+        .map_or(Width::ONE, |held| Width::of(asked, query, held, most, &core.features))
 }
 
 /// A function per verb. Each is boxed by itself: together they would make every request as large as the largest.
@@ -372,7 +382,14 @@ async fn non_resource(core: Arc<Core>, user: &UserInfo, request: Request<Request
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         return Err(method_not_allowed());
     }
-    crate::discovery::serve(core, Request::from_parts(parts, ())).boxed().await
+    if path == recent_clients::PATH {
+        return Ok(response::json(200, serde_json::to_vec(&core.recent_clients.report()).map_err(StatusError::internal)?));
+    }
+    // Our kubectl caches the list, to fail over when this server is down.
+    let servers = core.identity.as_ref().filter(|_| path == "/api").and_then(|identity| identity.server_list(&core.objects));
+    let mut response = crate::discovery::serve(core, Request::from_parts(parts, ())).boxed().await?;
+    response.headers_mut().extend(servers.map(|list| (http::HeaderName::from_static("oxikube-api-servers"), list)));
+    Ok(response)
 }
 
 /// What is learnt about a request while it is served, for the metrics and the audit log.

@@ -29,11 +29,11 @@ pub async fn serve(call: &mut Call, bytes: &Bytes) -> Result<Response<Body>, Sta
             create::check_namespace(call, &mut object.meta_mut().namespace)?;
             create::wipe_meta(object.meta_mut());
             let row = call.resource.row.clone();
-            row.default_fields(object.as_mut());
+            row.default_fields(object.as_mut(), &call.core.features);
             // The review of a token has words of its own for one that is missing.
             if call.info().resource != "tokenreviews" {
                 let mut errors = api::FieldErrors::default();
-                row.validate(object.as_ref(), &mut errors);
+                row.validate(object.as_ref(), &mut errors, &call.core.features);
                 super::write::invalid(call, "", &errors)?;
             }
             let name = object.meta().name.clone().unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use api::core::v1::{EndpointAddress, Endpoints, Pod, Service};
+use api::discovery::v1::EndpointSlice;
 use api::{Reason, StatusError};
 use rand::Rng;
 
@@ -21,7 +22,8 @@ pub fn of_service(objects: &Objects, namespace: Option<&str>, name: &str, port: 
     let port_name = found.name.as_deref().unwrap_or_default();
     let endpoints = objects.get::<Endpoints>(namespace, name);
     let subsets = endpoints.as_ref().and_then(|e| e.subsets.as_deref()).unwrap_or_default();
-    let mut choices: Vec<(&EndpointAddress, u16)> = Vec::new();
+    let sliced = if subsets.is_empty() { of_slices(objects, namespace, name, port_name) } else { Vec::new() };
+    let mut choices: Vec<(&EndpointAddress, u16)> = sliced.iter().map(|(address, number)| (address, *number)).collect();
     for subset in subsets {
         let number = subset.ports.iter().flatten().find(|p| p.name.as_deref().unwrap_or_default() == port_name);
         let Some(number) = number.and_then(|p| u16::try_from(p.port).ok()) else { continue };
@@ -34,6 +36,22 @@ pub fn of_service(objects: &Objects, namespace: Option<&str>, name: &str, port: 
         }
     }
     Err(unavailable(format!("no endpoints available for service {name:?}")))
+}
+
+/// The ready addresses of a Service that has only EndpointSlices.
+fn of_slices(objects: &Objects, namespace: Option<&str>, service: &str, port_name: &str) -> Vec<(EndpointAddress, u16)> {
+    let entries = objects.entries::<EndpointSlice>(namespace, |entry| entry.label("kubernetes.io/service-name") == Some(service));
+    let mut found = Vec::new();
+    for slice in entries.iter().filter_map(|entry| objects.decode_entry::<EndpointSlice>(entry)) {
+        let port = slice.ports.iter().flatten().find(|port| port.name.as_deref().unwrap_or_default() == port_name);
+        let Some(number) = port.and_then(|port| u16::try_from(port.port?).ok()) else { continue };
+        for endpoint in slice.endpoints.into_iter().flatten() {
+            let is_ready = endpoint.conditions.and_then(|conditions| conditions.ready) != Some(false);
+            let Some(ip) = endpoint.addresses.into_iter().next().filter(|_| is_ready) else { continue };
+            found.push((EndpointAddress { ip, target_ref: endpoint.target_ref, ..EndpointAddress::default() }, number));
+        }
+    }
+    found
 }
 
 /// Who may write endpoints must not be able to send the API server anywhere: the address must be that of the pod that it names.
@@ -52,5 +70,34 @@ pub fn is_allowed(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_link_local() || ip.is_broadcast()),
         IpAddr::V6(ip) => !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_unicast_link_local()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use store::{Engine, EngineOptions, Kv, PutRequest};
+
+    #[tokio::test]
+    async fn a_service_with_only_endpoint_slices_is_resolved() {
+        let tasks = base::Tasks::new();
+        let engine = Engine::in_memory(EngineOptions::default(), &tasks);
+        let metadata = json!({"name": "a", "namespace": "default", "labels": {"kubernetes.io/service-name": "a"}});
+        let endpoints = ["192.0.2.1", "192.0.2.2"].map(|ip| json!({"addresses": [ip], "targetRef": {"namespace": "default", "name": "a"}}));
+        for (prefix, mut object) in [
+            ("pods", json!({"apiVersion": "v1", "kind": "Pod", "status": {"podIP": "192.0.2.1"}})),
+            ("services/specs", json!({"apiVersion": "v1", "kind": "Service", "spec": {"clusterIP": "None", "ports": [{"port": 80}]}})),
+            (
+                "endpointslices",
+                json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "ports": [{"port": 81}], "endpoints": endpoints}),
+            ),
+        ] {
+            object["metadata"] = metadata.clone();
+            engine.put(PutRequest::new(format!("/registry/{prefix}/default/a"), object.to_string())).await.unwrap();
+        }
+        let server = crate::ApiServer::for_tests(crate::Options::default(), std::sync::Arc::new(engine)).unwrap();
+        server.start(&tasks).await.unwrap();
+        assert_eq!(super::of_service(&server.objects(), Some("default"), "a", "80").unwrap(), ("192.0.2.1".into(), 81));
+        tasks.stop();
     }
 }

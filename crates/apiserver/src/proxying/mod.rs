@@ -11,6 +11,7 @@ pub mod through;
 
 use api::StatusError;
 use api::core::v1::{Node, Pod};
+use api::features::Gate;
 use base64::Engine;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -31,7 +32,7 @@ use crate::transport::held::Held;
 use crate::transport::query::Query;
 use crate::transport::websocket::{self, Message};
 
-pub const STREAMS_NEED_CREATE: &str = "AuthorizePodWebsocketUpgradeCreatePermission";
+pub const STREAMS_NEED_CREATE: Gate = Gate::AuthorizePodWebsocketUpgradeCreatePermission;
 
 pub async fn connect(call: &mut Call, request: Request<RequestBody>) -> Result<Response<Body>, StatusError> {
     if matches!(call.subresource(), "exec" | "attach" | "portforward") {
@@ -50,7 +51,7 @@ pub async fn connect(call: &mut Call, request: Request<RequestBody>) -> Result<R
 
 /// A WebSocket handshake is a GET, so without this check read access would be enough to run commands in a container.
 async fn authorize_stream(call: &Call) -> Result<(), StatusError> {
-    if call.verb == "create" || !call.core.options.has_feature(STREAMS_NEED_CREATE) {
+    if call.verb == "create" || !call.core.features.has(STREAMS_NEED_CREATE) {
         return Ok(());
     }
     call.authorize_also("create").await
@@ -127,7 +128,8 @@ fn log_answer(call: &Call, websocket: Option<websocket::Asked>, body: Body) -> R
 /// exec, attach and portforward: new clients speak WebSocket, which is translated; SPDY goes through as it is.
 async fn streams(call: &Call, mut request: Request<RequestBody>) -> Result<Response<Body>, StatusError> {
     let (target, path) = kubelet_of(call).await?;
-    if upgrade::requested(request.headers()) == Some(Upgrade::WebSocket) {
+    let gate = if call.subresource() == "portforward" { Gate::PortForwardWebsockets } else { Gate::TranslateStreamCloseWebsocketRequests };
+    if upgrade::requested(request.headers()) == Some(Upgrade::WebSocket) && call.core.features.has(gate) {
         let offered = upgrade::values(request.headers(), &upgrade::SEC_WEBSOCKET_PROTOCOL);
         let known = [upgrade::PORT_FORWARD_TUNNEL, upgrade::V5_CHANNEL, upgrade::V4_CHANNEL];
         let known = if call.subresource() == "portforward" { &known[..] } else { &known[1..] };

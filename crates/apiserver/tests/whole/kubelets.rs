@@ -62,6 +62,9 @@ async fn kubelet(mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>
         return Ok(Response::new(Full::from(path)));
     }
     assert!(!request.headers().contains_key("authorization"), "the caller's credentials stay here");
+    if request.headers().contains_key("sec-websocket-key") {
+        return Ok(Response::builder().status(418).body(Full::default()).unwrap());
+    }
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         if path.starts_with("/portForward/") {
@@ -339,5 +342,15 @@ async fn a_failed_upgrade_is_neither_joined_nor_redirected() {
         let response =
             setup.send(request.header("connection", "Upgrade").header("upgrade", "SPDY/3.1").body(Full::default()).unwrap()).await;
         assert_eq!((response.status().as_u16(), response.headers().get("location")), (code, None));
+    }
+}
+
+#[tokio::test]
+async fn without_their_gates_websockets_reach_the_kubelet_untranslated() {
+    for (gate, expected) in [("TranslateStreamCloseWebsocketRequests", [Some(418), None]), ("PortForwardWebsockets", [None, Some(418)])] {
+        let setup = setup_with(|options| options.feature_gates = vec![format!("{gate}=false")]).await;
+        for (stream, expected) in ["exec?command=sh&stdout=1&container=c", "portforward?ports=8080"].into_iter().zip(expected) {
+            assert_eq!(setup.websocket(&format!("{POD}/{stream}"), "v5.channel.k8s.io").await.err(), expected, "{gate} {stream}");
+        }
     }
 }

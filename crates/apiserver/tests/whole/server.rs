@@ -30,6 +30,18 @@ pub async fn start(change: impl FnOnce(&mut Options)) -> Running {
     start_in(|options, _| change(options)).await
 }
 
+/// Kubernetes 1.`minor` with these comma-separated gates, the Node and RBAC authorizers, and the service account that pods need.
+pub async fn start_at(minor: u8, gates: &str) -> Running {
+    let server = start(|options| {
+        options.emulated_version = api::release::Release::of(minor);
+        options.feature_gates = gates.split(',').map(str::to_owned).collect();
+        options.auth.authorization_mode = vec!["Node".into(), "RBAC".into()];
+    });
+    let server = server.await;
+    server.make("/api/v1/namespaces/default/serviceaccounts", serde_json::json!({"metadata": {"name": "default"}})).await;
+    server
+}
+
 /// The folder is for files that flags name; it goes with the server.
 pub async fn start_in(change: impl FnOnce(&mut Options, &Path)) -> Running {
     start_over(Vec::new(), change).await

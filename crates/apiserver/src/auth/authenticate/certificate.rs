@@ -13,7 +13,8 @@ use crate::auth::identity::{CREDENTIAL_ID, mark_authenticated};
 use crate::auth::{AuthError, PeerCertificates, UserInfo};
 use crate::options::file::Living;
 
-const CACHE_SIZE: usize = 4096;
+/// More than the largest cluster has nodes: beyond it, nearly every request verifies a signature.
+const CACHE_SIZE: usize = 1 << 17;
 
 /// Certificates that were verified, by the leaf's DER: a connection shows the same one with each request.
 pub struct Certificates {
@@ -22,16 +23,17 @@ pub struct Certificates {
     known: Mutex<HashMap<Box<[u8]>, Verified>>,
     /// For how many seconds more the certificates of requests are good.
     left: Histogram,
+    reads_uid: bool,
 }
 
 /// Until when, and who.
 type Verified = (jiff::Timestamp, Arc<UserInfo>);
 
 impl Certificates {
-    pub fn new(ca_file: &Path, left: Histogram) -> Result<Self, AuthError> {
+    pub fn new(ca_file: &Path, left: Histogram, reads_uid: bool) -> Result<Self, AuthError> {
         let file = Living::read("--client-ca-file", ca_file).map_err(AuthError)?;
         let roots = ClientRoots::from_pem(&file.text).map_err(|error| AuthError(file.wrong(&error.to_string())))?;
-        Ok(Self { file, roots: RwLock::new(roots), known: Mutex::default(), left })
+        Ok(Self { file, roots: RwLock::new(roots), known: Mutex::default(), left, reads_uid })
     }
 
     /// Follows the file from now on.
@@ -76,7 +78,7 @@ impl Certificates {
         self.left.observe(certificate.not_after.as_second().saturating_sub(now.as_second()) as f64);
         let mut user = UserInfo {
             extra: [(CREDENTIAL_ID.to_owned(), vec![certificate.credential_id()])].into(),
-            uid: certificate.uid.unwrap_or_default(),
+            uid: certificate.uid.filter(|_| self.reads_uid).unwrap_or_default(),
             name: certificate.common_name,
             groups: certificate.organizations,
         };
@@ -96,13 +98,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_uid_needs_its_gate() {
+        let (file, ca) = (tempfile::NamedTempFile::new().unwrap(), pki::Authority::create("ca", clock::now()).unwrap());
+        std::fs::write(&file, &ca.certificate_pem).unwrap();
+        let request = pki::Request::from_pem(include_bytes!("testdata/uid.csr")).unwrap();
+        let pem = ca.sign_request(&request, &["client auth".into()], 3600, clock::now()).unwrap();
+        let peer = PeerCertificates([pki::Certificate::from_pem(&pem).unwrap().der].into());
+        let uid = |reads_uid| Certificates::new(file.path(), Histogram::new([]), reads_uid).unwrap().user(&peer).unwrap().uid.clone();
+        assert_eq!([true, false].map(uid), ["id-7", ""]);
+    }
+
+    #[test]
     fn common_name_and_organization_are_user_and_group() {
         let dir = tempfile::tempdir().unwrap();
         let now = clock::now();
         let ca = pki::Authority::create("kubernetes", now).unwrap();
         let path = dir.path().join("ca.crt");
         std::fs::write(&path, &ca.certificate_pem).unwrap();
-        let certificates = Certificates::new(&path, Histogram::new([])).unwrap();
+        let certificates = Certificates::new(&path, Histogram::new([]), true).unwrap();
         let peer = |authority: &pki::Authority| {
             let (pem, _) = authority.issue(&pki::Leaf::client("alice", Some("devs")), now).unwrap();
             PeerCertificates(Arc::from(vec![pki::Certificate::from_pem(&pem).unwrap().der]))

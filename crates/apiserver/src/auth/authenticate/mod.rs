@@ -12,6 +12,7 @@ mod websocket_token;
 use std::sync::Arc;
 
 use api::StatusError;
+use api::features::{Features, Gate};
 use base::Boxed;
 use base::clock;
 use hashbrown::HashMap;
@@ -57,18 +58,20 @@ impl Chain {
         tokens: Arc<Tokens>,
         authorizer: Arc<dyn Authorizer>,
         anonymous: bool,
-        narrowly: bool,
+        features: &Features,
         certificates_left: &Histogram,
     ) -> Result<Self, AuthError> {
         let nobody = UserInfo { name: ANONYMOUS.into(), groups: vec![UNAUTHENTICATED.into()], ..UserInfo::default() };
-        let certificates = options.client_ca_file.as_deref().map(|file| Certificates::new(file, certificates_left.clone())).transpose()?;
+        let reads_uid = features.has(Gate::AllowParsingUserUIDFromCertAuth);
+        let certificates =
+            options.client_ca_file.as_deref().map(|file| Certificates::new(file, certificates_left.clone(), reads_uid)).transpose()?;
         Ok(Self {
             front_proxy: FrontProxy::new(options)?.map(Arc::new),
             certificates: certificates.map(Arc::new),
             tokens,
             anonymous: anonymous.then(|| Arc::new(nobody)),
             authorizer,
-            narrowly,
+            narrowly: features.has(Gate::ConstrainedImpersonation),
             in_process: Mutex::default(),
         })
     }

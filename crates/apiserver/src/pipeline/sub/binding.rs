@@ -2,6 +2,7 @@
 
 use api::StatusError;
 use api::core::v1::{Binding, Pod, PodCondition};
+use api::features::Gate;
 use bytes::Bytes;
 use http::Response;
 use kinds::Object;
@@ -76,12 +77,14 @@ fn bound(call: &mut Call, current: &Current, binding: &Binding) -> Result<Box<dy
     if let Some(annotations) = &binding.metadata.annotations {
         pod.metadata.annotations.get_or_insert_default().extend(annotations.clone());
     }
-    if let Some(labels) = &binding.metadata.labels {
+    if let Some(labels) = binding.metadata.labels.as_ref().filter(|_| call.core.features.has(Gate::PodTopologyLabelsAdmission)) {
         pod.metadata.labels.get_or_insert_default().extend(labels.clone());
     }
     let status = pod.status.get_or_insert_default();
     // A promise of a node is void once there is one.
-    status.nominated_node_name = None;
+    if call.core.features.has(Gate::ClearingNominatedNodeNameAfterBinding) {
+        status.nominated_node_name = None;
+    }
     let conditions = status.conditions.get_or_insert_default();
     let scheduled = PodCondition {
         type_: "PodScheduled".into(),

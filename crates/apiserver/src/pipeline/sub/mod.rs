@@ -24,11 +24,11 @@ pub fn is_connect(name: &str) -> bool {
 
 /// Keeps what the request may not change, by the row's rule for the part.
 pub fn prepare(call: &Call, new: &mut dyn Object, old: &dyn Object) {
-    let row = &*call.resource.row;
+    let (row, features) = (&*call.resource.row, &call.core.features);
     match call.subresource() {
-        "" => row.prepare_update(new, old),
-        "status" => row.prepare_status_update(new, old),
-        part => row.prepare_part(new, part, old),
+        "" => row.prepare_update(new, old, features),
+        "status" => row.prepare_status_update(new, old, features),
+        part => row.prepare_part(new, part, old, features),
     }
 }
 

@@ -3,6 +3,7 @@
 use api::StatusError;
 use api::authentication::v1::TokenRequest;
 use api::core::v1::ServiceAccount;
+use api::features::Gate;
 use bytes::Bytes;
 use http::Response;
 
@@ -41,7 +42,7 @@ fn check_uid(call: &Call, account: &ServiceAccount, request: &TokenRequest) -> R
         return Ok(());
     }
     let cause = format!("the UID in the token request ({wanted}) does not match the UID of the service account ({actual})");
-    if call.core.options.has_feature("TokenRequestServiceAccountUIDValidation") {
+    if call.core.features.has(Gate::TokenRequestServiceAccountUIDValidation) {
         return Err(StatusError::conflict("authentication.k8s.io", "TokenRequest", call.name(), &cause));
     }
     call.record.warn([cause]);
