@@ -73,6 +73,8 @@ pub(crate) struct Replica {
     /// What was last seen of Raft: leader, role, and whether the lead is sure.
     pub(super) seen: (u64, Role, bool),
     pub(super) leader_lost_ms: Option<u64>,
+    /// When the current leader became known.
+    pub(super) leader_found_ms: u64,
     pub(super) leader_changes: u64,
     pub(super) failed_proposals: u64,
     pub(super) now_ms: u64,
@@ -115,6 +117,7 @@ impl Replica {
             stalled: None,
             seen: (0, Role::Follower, false),
             leader_lost_ms: None,
+            leader_found_ms: 0,
             leader_changes: 0,
             failed_proposals: 0,
             now_ms,

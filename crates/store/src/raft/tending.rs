@@ -35,6 +35,13 @@ impl Replica {
                 read.fail(self.timeout(limit_ms));
             }
         }
+        // Proposals that the new leader has not committed by now were most likely lost with the previous one.
+        let is_settled = self.seen.0 != 0 && self.now_ms >= self.leader_found_ms.saturating_add(self.election_timeout_ms());
+        if let Some(lost_ms) = self.leader_lost_ms.filter(|_| is_settled) {
+            for pending in self.proposals.take_older(lost_ms) {
+                self.fail(pending, KvError::TimeoutLeaderFailed);
+            }
+        }
         if let Some(transfer) = self.transfer.take_if(|transfer| self.now_ms >= transfer.until_ms) {
             self.core.abort_transfer();
             let _ = transfer.reply.send(Err(KvError::TransferTimeout));
@@ -54,6 +61,7 @@ impl Replica {
             }
             if now.0 != 0 {
                 self.leader_changes += 1;
+                self.leader_found_ms = self.now_ms;
             }
             tracing::info!(leader = format_args!("{:x}", now.0), term = self.core.term(), "the leader of the cluster changed");
         }

@@ -73,6 +73,19 @@ async fn writes_anywhere_are_read_everywhere() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_died_with_the_leader_fails_soon_after_the_election() {
+    let cluster = Cluster::start(3).await;
+    let first = cluster.leader().await;
+    let follower = cluster.engine(cluster.follower(first));
+    follower.put(put("a", "1")).await.unwrap();
+    cluster.net.cut_off(first);
+    let lost = tokio::time::timeout(Duration::from_secs(5), follower.put(put("a", "2"))).await;
+    assert_eq!(lost, Ok(Err(KvError::TimeoutLeaderFailed)));
+    cluster.net.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_goes_on() {
     let cluster = Cluster::start(3).await;
     let first = cluster.leader().await;
