@@ -1,6 +1,8 @@
 //! Leader election on a Lease (client-go/tools/leaderelection): one holder at a time, judged by this process's own monotonic clock, never by the
 //! timestamps that others wrote.
 
+mod short;
+
 use std::time::Duration;
 
 use api::coordination::v1::{Lease, LeaseSpec};
@@ -9,6 +11,8 @@ use base::Tasks;
 use kube::api::PostParams;
 use kube::{Api, Client, Error};
 use tokio::time::Instant;
+
+pub use self::short::ShortLease;
 
 #[derive(Clone, Debug)]
 pub struct LeaderOptions {
@@ -45,6 +49,9 @@ pub struct LeaderElector {
     observed: Option<(Lease, Instant)>,
     /// When the last successful attempt began. Its response may arrive much later, as in a process that was paused.
     renewed: Instant,
+    short: Option<ShortLease>,
+    /// A decaying maximum of how long attempts take.
+    latency: Duration,
 }
 
 /// How leadership ended.
@@ -59,7 +66,31 @@ pub enum Ended {
 impl LeaderElector {
     pub fn new(client: Client, options: LeaderOptions) -> Self {
         let leases = Api::namespaced(client, &options.namespace);
-        Self { options, leases, observed: None, renewed: base::clock::monotonic() }
+        Self { options, leases, observed: None, renewed: base::clock::monotonic(), short: None, latency: Duration::ZERO }
+    }
+
+    #[must_use]
+    pub fn with_short_lease(self, short: Option<ShortLease>) -> Self {
+        Self { short, ..self }
+    }
+
+    /// The duration to write into the Lease. A short one grows while the API is slow, or it would expire before its renewal returned.
+    fn duration(&self) -> Duration {
+        let short = Duration::from_secs((4 * self.latency).as_secs() + 1).max(short::DURATION);
+        if self.short.is_some() { short.min(self.options.lease_duration) } else { self.options.lease_duration }
+    }
+
+    /// The pause of a candidate.
+    fn poll_period(&self) -> Duration {
+        match (&self.short, &self.observed) {
+            (Some(_), Some((_, since))) => short::DURATION.saturating_sub(since.elapsed()).max(short::RETRY_PERIOD),
+            _ => self.options.retry_period.mul_f64(1.0 + 1.2 * rand::random::<f64>()),
+        }
+    }
+
+    fn renew_period(&self) -> Duration {
+        let short = short::RENEW_PERIOD.saturating_sub(self.renewed.elapsed()).max(short::RETRY_PERIOD);
+        if self.short.is_some() { short } else { self.options.retry_period }
     }
 
     /// Waits until this process leads.
@@ -68,32 +99,37 @@ impl LeaderElector {
     }
 
     async fn wait_for_turn(&mut self) {
-        tracing::info!(lease = self.options.name, identity = self.options.identity, "waiting for leadership");
+        if self.observed.is_none() {
+            tracing::info!(lease = self.options.name, identity = self.options.identity, "waiting for leadership");
+        }
         loop {
             match self.attempt(base::clock::monotonic() + self.options.renew_deadline).await {
                 Ok(true) if self.renewed.elapsed() < self.options.renew_deadline => break,
                 Ok(_) => {}
                 Err(error) => tracing::warn!(lease = self.options.name, error, "cannot read or write the lease; retrying"),
             }
-            let jitter = 1.0 + 1.2 * rand::random::<f64>();
-            tokio::time::sleep(self.options.retry_period.mul_f64(jitter)).await;
+            tokio::time::sleep(self.poll_period()).await;
         }
         tracing::info!(lease = self.options.name, "became leader");
     }
 
     /// Renews until leadership is lost or `tasks` are stopped; then the Lease is released so that another one can lead at once.
     pub fn hold<'a>(&'a mut self, tasks: &'a Tasks) -> base::Boxed<'a, Ended> {
-        Box::pin(self.renew_for_ever(tasks))
+        Box::pin(async move {
+            let ended = self.renew_for_ever(tasks).await;
+            self.short.iter().for_each(|short| short.set(None));
+            ended
+        })
     }
 
     async fn renew_for_ever(&mut self, tasks: &Tasks) -> Ended {
         loop {
-            let deadline = self.renewed + self.options.renew_deadline;
+            let deadline = self.renewed + if self.short.is_some() { short::RENEW_DEADLINE } else { self.options.renew_deadline };
             tokio::select! { () = tasks.stopping() => {
                     self.release().await;
                     return Ended::Released;
                 }
-                () = tokio::time::sleep_until(deadline.min(base::clock::monotonic() + self.options.retry_period)) => {}
+                () = tokio::time::sleep_until(deadline.min(base::clock::monotonic() + self.renew_period())) => {}
             }
             if base::simulation::injected_bug("leader-ignores-expiry") && base::clock::monotonic() >= deadline {
                 tasks.stopping().await;
@@ -116,10 +152,17 @@ impl LeaderElector {
     /// One try, which a silent server may take half the renew deadline of, as upstream's: the second half is for another connection.
     async fn attempt(&mut self, deadline: Instant) -> Result<bool, String> {
         let started = base::clock::monotonic();
-        let patience = deadline.min(started + self.options.renew_deadline / 2);
-        match tokio::time::timeout_at(patience, self.try_acquire_or_renew()).await {
+        let (duration, mut patience) = (self.duration(), deadline.min(started + self.options.renew_deadline / 2));
+        if let Some(short) = &self.short {
+            short.limit(started + duration);
+            patience = patience.min(started + duration / 2);
+        }
+        let outcome = tokio::time::timeout_at(patience, self.try_acquire_or_renew()).await;
+        self.latency = started.elapsed().max(self.latency * 3 / 4);
+        match outcome {
             Ok(Ok(true)) => {
                 self.renewed = started;
+                self.short.iter().for_each(|short| short.set(Some(started + duration)));
                 Ok(true)
             }
             Ok(outcome) => outcome.map_err(|error| error.to_string()),
@@ -148,7 +191,8 @@ impl LeaderElector {
         let since = self.observed.as_ref().map_or(now, |(_, since)| *since);
         let holder = holder(&current);
         let ours = holder == self.options.identity;
-        if !ours && !holder.is_empty() && now < since + lease_time(&current, self.options.lease_duration) {
+        let is_busy = now < since + self.options.lease_duration && self.short.as_ref().is_some_and(|short| (short.is_alive)(holder));
+        if !ours && !holder.is_empty() && (is_busy || now < since + lease_time(&current, self.options.lease_duration)) {
             return Ok(false);
         }
         let next = self.next_lease(current, ours);
@@ -174,7 +218,7 @@ impl LeaderElector {
         let transitions = old.lease_transitions.unwrap_or(0);
         lease.spec = Some(LeaseSpec {
             holder_identity: Some(self.options.identity.clone()),
-            lease_duration_seconds: i32::try_from(self.options.lease_duration.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(self.duration().as_secs()).ok(),
             acquire_time: if renewal { old.acquire_time.clone() } else { Some(now.clone()) },
             renew_time: Some(now),
             lease_transitions: Some(if renewal || old.holder_identity.is_none() { transitions } else { transitions + 1 }),

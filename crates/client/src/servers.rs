@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,7 +22,7 @@ use kube::{Client, Config};
 use outbound::Proxy;
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tower::{BoxError, Service, ServiceExt};
 
 use crate::connect::{ConnectError, pinned};
@@ -84,6 +85,8 @@ struct Servers {
     addresses: RwLock<Vec<String>>,
     /// The servers that connections go to: one ends when its sender is dropped.
     open: Mutex<Vec<(String, oneshot::Sender<()>)>>,
+    /// Cuts short the connection attempts to a server that was left.
+    switched: Notify,
 }
 
 /// `host:port` of a URL.
@@ -106,6 +109,19 @@ pub fn know(url: &str, addresses: &[String]) {
         None => next.rotate_left(rand::random_range(0..addresses.len())),
     }
     *present = next;
+}
+
+/// Leaves the servers on hosts that are known to be down, unless there is no other. Their connections would take seconds to time out.
+pub fn avoid(url: &str, is_down: &dyn Fn(IpAddr) -> bool) {
+    let Some(servers) = of(url) else { return };
+    let is_up = |server: &String| !server.parse::<SocketAddr>().is_ok_and(|address| is_down(address.ip()));
+    let addresses = servers.addresses.read().clone();
+    let Some(position) = addresses.iter().position(is_up) else { return };
+    servers.prefer(&addresses[position]);
+    servers.open.lock().retain(|(server, _)| is_up(server));
+    if position > 0 {
+        servers.switched.notify_waiters();
+    }
 }
 
 fn of(url: &str) -> Option<Arc<Servers>> {
@@ -296,7 +312,12 @@ impl Service<Uri> for Dialer {
                     })
                 }
                 (Way::Only(address), _) => Ok(tcp.oneshot(at(&uri, &address)?).await?.into()),
-                (Way::Any, Some(servers)) => servers.connect(tcp, &uri).await,
+                (Way::Any, Some(servers)) => loop {
+                    tokio::select! {
+                        connected = servers.connect(tcp.clone(), &uri) => break connected,
+                        () = servers.switched.notified() => {}
+                    }
+                },
                 (Way::Any, None) => Ok(tcp.oneshot(uri).await?.into()),
             }
         })
@@ -383,6 +404,20 @@ mod tests {
         assert_eq!(met(&connect(url).await), two);
         know(url, &[one, two.clone()]);
         assert_eq!(met(&connect(url).await), two);
+    }
+
+    #[tokio::test]
+    async fn a_server_on_a_dead_host_is_left_unless_it_is_the_last() {
+        let listeners = ["127.0.0.1:0", "127.0.0.2:0"].map(|address| TcpListener::bind(address).unwrap());
+        let [one, two] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+        let url = "http://dead.invalid:6443";
+        know(url, &[one.to_string()]);
+        know(url, &[one.to_string(), two.to_string()]);
+        let mut left = connect(url).await.left.unwrap();
+        avoid(url, &|_| true);
+        assert_eq!(left.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        avoid(url, &|host| host == one.ip());
+        assert_eq!((left.try_recv(), connect(url).await.peer), (Err(oneshot::error::TryRecvError::Closed), Some(two)));
     }
 
     #[tokio::test]
