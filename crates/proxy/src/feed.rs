@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use api::features::{Features, Gate};
 use base::Tasks;
 use client::watch::{Step, follow};
 use client::{Api, Client, Object, ObjectKey, Selection, key_of};
@@ -26,6 +27,23 @@ pub enum Change {
     Listing(Followed),
     /// That was all: what was not named is gone.
     Listed(Followed),
+}
+
+impl Change {
+    /// Drops what a disabled feature gate makes the proxy ignore.
+    pub fn gated(mut self, features: &Features) -> Self {
+        match &mut self {
+            Self::Service(_, ports) if !allows_external_ips(features) => ports.iter_mut().for_each(|port| port.external_ips.clear()),
+            Self::Slice(_, Some(slice), _) if !features.has(Gate::PreferSameTrafficDistribution) => slice.drop_node_hints(),
+            _ => {}
+        }
+        self
+    }
+}
+
+/// Releases that predate the gate allow them too.
+fn allows_external_ips(features: &Features) -> bool {
+    features.has(Gate::AllowServiceExternalIPs) || !features.includes(crate::changes::EXTERNAL_IPS_GATE)
 }
 
 /// The kinds of which all was known once. Rules that are made before would cut off Services that have endpoints.
@@ -86,7 +104,47 @@ async fn feed<K: Object>(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::model::{SERVICE_NAME_LABEL, Tracker};
+
+    fn features(release: &str, gate: Option<&str>) -> Features {
+        Features::parse(api::release::Release::emulated(release).unwrap(), gate.map(String::from).as_slice()).unwrap()
+    }
+
+    fn ports(features: &Features) -> Vec<ServicePort> {
+        let service = json!({"spec": {"type": "LoadBalancer", "clusterIP": "10.96.0.2", "externalIPs": ["192.0.2.1"], "ports": [{"port": 80}]},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.2", "ipMode": "Proxy"}, {"ip": "192.0.2.3", "ipMode": "VIP"}]}}});
+        let change = Change::Service(ObjectKey::new("", "web"), service_ports(&serde_json::from_value(service).unwrap()));
+        let Change::Service(_, ports) = change.gated(features) else { panic!("not a Service") };
+        ports
+    }
+
+    #[test]
+    fn external_ips_follow_their_gate() {
+        for (release, gate, count) in [("1.34", None, 1), ("1.36", None, 1), ("1.36", Some("AllowServiceExternalIPs=false"), 0)] {
+            assert_eq!(ports(&features(release, gate))[0].external_ips.len(), count, "{release} {gate:?}");
+        }
+    }
+
+    #[test]
+    fn a_proxying_load_balancer_is_not_bypassed() {
+        assert_eq!(ports(&Features::default())[0].load_balancer_ips, [std::net::IpAddr::from([192, 0, 2, 3])]);
+    }
+
+    #[test]
+    fn node_hints_follow_their_gate() {
+        let slice = json!({"metadata": {"labels": {SERVICE_NAME_LABEL: "web"}}, "addressType": "IPv4", "ports": [{"port": 80}],
+            "endpoints": [{"addresses": ["10.0.0.1"], "hints": {"forNodes": [{"name": "n"}]}}]});
+        let slice = read_slice(&serde_json::from_value(slice).unwrap(), "n");
+        for (gate, count) in [(None, 1), (Some("PreferSameTrafficDistribution=false"), 0)] {
+            let change = Change::Slice(ObjectKey::new("", "web"), slice.clone(), None).gated(&features("1.34", gate));
+            let (Change::Slice(key, slice, _), mut tracker) = (change, Tracker::default()) else { panic!("not a slice") };
+            tracker.set_slice(&key, slice);
+            assert_eq!(tracker.snapshot.endpoints.values().flatten().map(|endpoint| endpoint.nodes().len()).sum::<usize>(), count);
+        }
+    }
 
     #[test]
     fn a_kind_that_is_listed_twice_does_not_stand_for_the_other() {

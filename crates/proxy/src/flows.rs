@@ -53,9 +53,9 @@ impl Frontends {
         let Some(endpoints) = self.addresses.get(&(flow.protocol, flow.to)).or_else(by_port) else { return false };
         match flow.protocol {
             UDP => !endpoints.contains(&flow.reply_from),
-            // A connection that works ends by itself. One that began before the rules were there was led nowhere, and its client
-            // tries for minutes on the same path.
-            _ => !flow.replied && flow.reply_from == flow.to,
+            // A connection that works ends by itself. An attempt that began before the rules were there, or whose endpoint is gone,
+            // is retransmitted for minutes on the same path.
+            _ => !flow.replied && !endpoints.contains(&flow.reply_from),
         }
     }
 }
@@ -134,14 +134,15 @@ mod tests {
     }
 
     #[test]
-    fn of_tcp_only_attempts_that_no_rule_has_seen() {
+    fn of_tcp_only_attempts_that_lead_to_no_endpoint() {
         let frontends = Frontends::new(&snapshot(Protocol::Tcp, &[("10.244.0.2:53", true)]), &[Protocol::Tcp]);
         let check = |reply_from: &str, replied: bool, stale: bool| {
             assert_eq!(frontends.is_stale(&flow(TCP, "10.96.0.10:53", reply_from, replied), &[]), stale, "{reply_from} {replied}");
         };
         check("10.96.0.10:53", false, true);
         check("10.96.0.10:53", true, false);
-        check("10.244.0.9:53", false, false);
+        check("10.244.0.9:53", false, true);
+        check("10.244.0.9:53", true, false);
         check("10.244.0.2:53", false, false);
     }
 }

@@ -8,8 +8,6 @@ pub struct Flags {
     #[arg(long, hide = true)]
     config_sync_period: Option<String>,
     #[arg(long, hide = true)]
-    feature_gates: Option<String>,
-    #[arg(long, hide = true)]
     ipvs_exclude_cidrs: Option<String>,
     #[arg(long, hide = true)]
     ipvs_min_sync_period: Option<String>,
@@ -48,7 +46,6 @@ impl Flags {
     pub fn given(&self) -> Vec<String> {
         let all = [
             ("config-sync-period", &self.config_sync_period),
-            ("feature-gates", &self.feature_gates),
             ("ipvs-exclude-cidrs", &self.ipvs_exclude_cidrs),
             ("ipvs-min-sync-period", &self.ipvs_min_sync_period),
             ("ipvs-scheduler", &self.ipvs_scheduler),
@@ -89,6 +86,7 @@ const ACTING: &[&str] = &[
     "detectLocal.bridgeInterface",
     "detectLocal.interfaceNamePrefix",
     "detectLocalMode",
+    "featureGates",
     "healthzBindAddress",
     "hostnameOverride",
     "iptables.localhostNodePorts",
@@ -117,6 +115,7 @@ pub fn fields(file: &Value) -> Vec<String> {
 
 fn walk(path: &str, value: &Value, found: &mut Vec<String>) {
     let is_empty = match value {
+        _ if ACTING.contains(&path) => return,
         Value::Null | Value::Bool(false) => true,
         Value::Number(number) => number.as_f64() == Some(0.0),
         Value::String(text) => ["", "0", "0s"].contains(&text.as_str()),
@@ -127,7 +126,7 @@ fn walk(path: &str, value: &Value, found: &mut Vec<String>) {
         }
         Value::Bool(true) => false,
     };
-    if !is_empty && !ACTING.contains(&path) {
+    if !is_empty {
         found.push(path.to_owned());
     }
 }

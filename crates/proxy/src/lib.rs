@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod changes;
 pub mod compile;
 mod complaints;
 mod feed;
@@ -21,6 +22,7 @@ pub mod model;
 pub mod options;
 pub mod service;
 pub mod sets;
+mod unreachable;
 pub mod writer;
 
 pub use guard::GuardOptions;

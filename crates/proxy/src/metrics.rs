@@ -23,8 +23,8 @@ impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
         let whole_seconds = (1..60).chain((60..120).step_by(5)).chain((120..=300).step_by(30)).map(f64::from);
         let metrics = Self {
-            programming_seconds: Histogram::new([0.25, 0.5].into_iter().chain(whole_seconds)),
-            sync_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 15)),
+            programming_seconds: serve::histogram([0.25, 0.5].into_iter().chain(whole_seconds)),
+            sync_seconds: serve::histogram(exponential_buckets(0.001, 2.0, 15)),
             last_sync_seconds: Gauge::default(),
             last_queued_seconds: Gauge::default(),
             sync_failures: Counter::default(),

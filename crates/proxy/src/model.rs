@@ -13,6 +13,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint as SliceEndpoint, EndpointPort, E
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 
 use crate::feed::Followed;
+use crate::unreachable::{self, Host};
 
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 pub const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
@@ -170,7 +171,13 @@ impl Snapshot {
 pub struct Slice {
     service: ObjectKey,
     ports: Vec<(String, Protocol, u16)>,
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<(Host, Endpoint)>,
+}
+
+impl Slice {
+    pub(crate) fn drop_node_hints(&mut self) {
+        self.endpoints.iter_mut().filter_map(|(_, endpoint)| endpoint.hints.as_mut()).for_each(|hints| hints.nodes.clear());
+    }
 }
 
 /// Keeps a snapshot in step with the objects, one by one, and notes which ports of Services their changes touch.
@@ -186,6 +193,7 @@ pub struct Tracker {
     opened: BTreeSet<PortKey>,
     /// Services and slices that a list has not named yet.
     doubtful: [HashSet<ObjectKey>; 2],
+    unreachable: HashSet<Host>,
 }
 
 /// The keys of a Service's ports in a map.
@@ -277,18 +285,32 @@ impl Tracker {
         services.iter().for_each(|service| self.gather(service));
     }
 
+    pub fn set_unreachable(&mut self, nodes: &unreachable::Nodes) {
+        let before = std::mem::replace(&mut self.unreachable, Host::all(nodes));
+        let changed = &before ^ &self.unreachable;
+        let affected = self.slices.values().filter(|slice| slice.endpoints.iter().any(|(host, _)| changed.contains(host)));
+        let services: BTreeSet<ObjectKey> = affected.map(|slice| slice.service.clone()).collect();
+        services.iter().for_each(|service| self.gather(service));
+    }
+
     /// Puts the endpoints of a Service's slices together.
     fn gather(&mut self, service: &ObjectKey) {
         let mut found: BTreeMap<PortKey, Vec<Endpoint>> = BTreeMap::new();
         let slices = self.slices_of.get(service).into_iter().flatten().filter_map(|key| self.slices.get(key));
+        let mut down = HashSet::new();
         for slice in slices {
+            down.extend(slice.endpoints.iter().filter(|(host, _)| self.unreachable.contains(host)).map(|(_, endpoint)| endpoint.ip));
             for (port, protocol, number) in &slice.ports {
                 let (namespace, name) = (service.namespace.clone(), service.name.clone());
                 let key = PortKey { namespace, name, port: port.clone(), protocol: *protocol };
-                found.entry(key).or_default().extend(slice.endpoints.iter().map(|endpoint| Endpoint { port: *number, ..endpoint.clone() }));
+                found
+                    .entry(key)
+                    .or_default()
+                    .extend(slice.endpoints.iter().map(|(_, endpoint)| Endpoint { port: *number, ..endpoint.clone() }));
             }
         }
         found.values_mut().for_each(merge);
+        found.values_mut().for_each(|list| unreachable::withdraw(list, &down));
         let endpoints = &mut self.snapshot.endpoints;
         for gone in keys_of(endpoints, service).into_iter().filter(|key| !found.contains_key(key)) {
             endpoints.remove(&gone);
@@ -374,10 +396,11 @@ pub fn read_slice(slice: &EndpointSlice, node: &str) -> Option<Slice> {
     let port = |port: &EndpointPort| {
         Some((port.name.clone().unwrap_or_default(), Protocol::parse(port.protocol.as_deref())?, port_number(port.port?)))
     };
+    let located = |one: &SliceEndpoint| endpoint(one, node).map(|read| (Host::of(one.node_name.as_deref().ok_or(read.ip)), read));
     Some(Slice {
         service: ObjectKey::new(slice.metadata.namespace.as_deref().unwrap_or_default(), name.as_str()),
         ports: slice.ports.iter().flatten().filter_map(port).collect(),
-        endpoints: slice.endpoints.iter().flatten().filter_map(|one| endpoint(one, node)).collect(),
+        endpoints: slice.endpoints.iter().flatten().filter_map(located).collect(),
     })
 }
 

@@ -1,10 +1,13 @@
 //! Flags and the configuration file of kube-proxy, with upstream's names and defaults.
 //! Source: cmd/kube-proxy/app/options.go, staging/src/k8s.io/kube-proxy/config/v1alpha1, pkg/proxy/apis/config/v1alpha1/defaults.go.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api::features::Features;
+use api::release::Release;
 use base::logging::LogOptions;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -28,6 +31,14 @@ pub enum ConfigError {
 /// kube-proxy's flags.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
+    #[command(flatten)]
+    pub command_line: serve::CommandLine<Options>,
+    /// The Kubernetes version whose feature gates apply. Also applies with --config.
+    #[arg(long, value_parser = Release::emulated, default_value_t)]
+    pub emulated_version: Release,
+    /// Comma-separated NAME=true|false pairs.
+    #[arg(long, value_delimiter = ',')]
+    pub feature_gates: Vec<String>,
     /// The path to the configuration file. Other flags are ignored then.
     #[arg(long, default_value = "")]
     pub config: String,
@@ -122,6 +133,7 @@ struct File {
     conntrack: Conntrack,
     detect_local: DetectLocal,
     detect_local_mode: String,
+    feature_gates: Option<BTreeMap<String, bool>>,
     healthz_bind_address: String,
     hostname_override: String,
     metrics_bind_address: String,
@@ -191,6 +203,9 @@ struct Rules {
 /// The configuration that the proxy runs with.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
+    pub features: Features,
+    /// For `/flagz`.
+    pub flags: BTreeMap<String, String>,
     pub node_name: String,
     /// `None`: from inside a cluster or handed over by the composing process.
     pub kubeconfig: Option<PathBuf>,
@@ -233,7 +248,25 @@ impl Options {
         let file = if self.config.is_empty() { self.as_file() } else { read_file(Path::new(&self.config))? };
         // Upstream lets this one flag win over the file.
         let hostname = if self.hostname_override.is_empty() { hostname } else { &self.hostname_override };
-        file.config(hostname)
+        let mut config = Config { flags: self.command_line.flags(), ..file.config(hostname)? };
+        let from_file = file.feature_gates.iter().flatten().map(|(name, value)| format!("{name}={value}"));
+        let (features, rejected) = self.features(from_file);
+        config.features = features;
+        config.idle.extend(rejected);
+        Ok(config)
+    }
+
+    /// Earlier releases accepted any gate here, so an invalid one is reported instead of stopping the node.
+    fn features(&self, from_file: impl Iterator<Item = String>) -> (Features, Vec<String>) {
+        let (mut features, mut accepted, mut rejected) = (Features::of(self.emulated_version), Vec::new(), Vec::new());
+        for gate in from_file.chain(self.feature_gates.iter().cloned()) {
+            accepted.push(gate);
+            match Features::parse(self.emulated_version, &accepted) {
+                Ok(parsed) => features = parsed,
+                Err(error) => rejected.extend(accepted.pop().map(|gate| format!("{gate} ({error})"))),
+            }
+        }
+        (features, rejected)
     }
 
     /// How to log: flags count more than the file. One that cannot be read is reported by `config`.
@@ -244,7 +277,8 @@ impl Options {
 
     /// For `--write-config-to`: a file that means the same as the flags.
     pub fn written(&self) -> Result<String, ConfigError> {
-        let text = yaml::text(&serde_json::json!(self.as_file()));
+        let gates = self.features(std::iter::empty()).0.changed().map(|(gate, value)| (gate.to_string(), value)).collect();
+        let text = yaml::text(&serde_json::json!(File { feature_gates: Some(gates), ..self.as_file() }));
         text.map_err(|message| ConfigError::Parse { path: self.write_config_to.clone().into(), message })
     }
 
@@ -278,6 +312,7 @@ impl Options {
                 interface_name_prefix: self.pod_interface_name_prefix.clone(),
             },
             detect_local_mode: self.detect_local_mode.clone(),
+            feature_gates: None,
             healthz_bind_address: self.healthz_bind_address.clone(),
             hostname_override: self.hostname_override.clone(),
             metrics_bind_address: self.metrics_bind_address.clone(),
@@ -336,6 +371,8 @@ impl File {
         let seconds =
             |field, text: &str, default: u64| if text.is_empty() { Ok(Duration::from_secs(default)) } else { duration(field, text) };
         Ok(Config {
+            features: Features::default(),
+            flags: BTreeMap::new(),
             // Node names are lower case. Source: pkg/util/node/node.go.
             node_name: name.trim().to_ascii_lowercase(),
             kubeconfig: (!self.client_connection.kubeconfig.is_empty()).then(|| self.client_connection.kubeconfig.clone().into()),
@@ -478,7 +515,8 @@ mod tests {
         let from_file = flags(&["--config", path.to_str().unwrap()]).config("n").unwrap();
         let args = "--proxy-mode=nftables --cluster-cidr=10.244.0.0/16 --healthz-bind-address=127.0.0.1:1 --kubeconfig=/k \
                     --nodeport-addresses=10.0.0.0/8 --iptables-min-sync-period=500ms --masquerade-all";
-        assert_eq!(from_file, flags(&args.split_whitespace().collect::<Vec<_>>()).config("n").unwrap());
+        let from_flags = flags(&args.split_whitespace().collect::<Vec<_>>()).config("n").unwrap();
+        assert_eq!(from_file, Config { flags: from_file.flags.clone(), ..from_flags });
     }
 
     #[test]
@@ -534,8 +572,19 @@ mod tests {
         {
             std::fs::write(&path, flags(args).written().unwrap()).unwrap();
             let from_file = flags(&["--config", path.to_str().unwrap()]).config("n").unwrap();
-            assert_eq!(from_file, flags(args).config("n").unwrap());
+            assert_eq!(from_file, Config { flags: from_file.flags.clone(), ..flags(args).config("n").unwrap() });
         }
+    }
+
+    #[test]
+    fn gates_and_the_version_also_apply_with_a_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), flags(&["--feature-gates=AllowServiceExternalIPs=false"]).written().unwrap()).unwrap();
+        let args = ["--config", file.path().to_str().unwrap(), "--emulated-version=1.37", "--feature-gates=Gone=true"];
+        let config = flags(&args).config("n").unwrap();
+        assert_eq!(config.features.release().to_string(), "1.37");
+        assert!(!config.features.has(api::features::Gate::AllowServiceExternalIPs));
+        assert_eq!(config.idle, ["Gone=true (unrecognized feature gate: Gone)"]);
     }
 
     #[test]

@@ -26,6 +26,7 @@ use crate::limits::Limits;
 use crate::metrics::{Metrics, Triggers};
 use crate::model::{NodeView, Tracker, node_view, service_networks};
 use crate::options::Config;
+use crate::unreachable;
 use crate::writer::{self, Writer};
 
 /// How often somebody else's changes of the packet filter are looked for.
@@ -51,6 +52,7 @@ pub struct Proxy {
     metrics_listener: Option<TcpListener>,
     ready: watch::Sender<bool>,
     guard: Option<GuardOptions>,
+    unreachable: watch::Receiver<Arc<unreachable::Nodes>>,
 }
 
 /// Removes the rules of kube-proxy, those of each mode (`--cleanup`).
@@ -78,13 +80,34 @@ impl Proxy {
         let metrics_listener = bind("metrics", config.metrics, config.bind_hard_fail).await?;
         let health = Arc::new(Health::new(config.sync_period * 2));
         let ready = watch::Sender::new(false);
-        Ok(Self { config, client, net, health, metrics, registry: Arc::new(registry), healthz, metrics_listener, ready, guard: None })
+        config.features.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        let (_, unreachable) = watch::channel(Arc::default());
+        Ok(Self {
+            config,
+            client,
+            net,
+            health,
+            metrics,
+            registry: Arc::new(registry),
+            healthz,
+            metrics_listener,
+            ready,
+            guard: None,
+            unreachable,
+        })
     }
 
     /// Refuses addresses and ports that belong to a node, a pod or another Service.
     #[must_use]
     pub fn guarded(self, options: GuardOptions) -> Self {
         Self { guard: Some(options), ..self }
+    }
+
+    /// Sends no new connections to these nodes while a Service has other ready endpoints.
+    #[must_use]
+    pub fn avoiding(self, mut unreachable: watch::Receiver<Arc<unreachable::Nodes>>) -> Self {
+        unreachable.mark_changed();
+        Self { unreachable, ..self }
     }
 
     /// True once the rules were written for the first time.
@@ -136,12 +159,13 @@ impl Proxy {
         }
         if let Some(listener) = self.metrics_listener.take() {
             let (registry, health, mode) = (self.registry.clone(), self.health.clone(), self.config.settings.mode);
-            let handler: http::Handler = Arc::new(move |path: &str| match path {
-                "/metrics" => http::metrics(&registry),
+            let diagnostics = serve::Diagnostics::new("kube-proxy", self.config.features.clone(), self.config.flags.clone());
+            let handler: http::HeaderHandler = Arc::new(move |path: &str, headers: &http::HeaderMap| match path {
+                "/metrics" => diagnostics.metrics(headers, |page| page.add_registry(&registry)),
                 "/proxyMode" => http::text(200, http::PLAIN, mode.as_str()),
-                other => health.answer(other),
+                other => diagnostics.page(other, headers, &["/healthz", "/metrics", "/proxyMode"]).unwrap_or_else(|| health.answer(other)),
             });
-            tasks.spawn_critical("proxy metrics", http::serve(listener, handler));
+            tasks.spawn_critical("proxy metrics", http::serve_with_headers(listener, handler, Box::new(|_| true)));
         }
     }
 }
@@ -177,7 +201,7 @@ struct Syncer {
 impl Syncer {
     fn take(&mut self, change: Change) {
         let metrics = &self.proxy.metrics;
-        match change {
+        match change.gated(&self.proxy.config.features) {
             Change::Service(key, ports) => {
                 metrics.service_changes.inc();
                 self.tracker.set_service(&key, ports);
@@ -207,6 +231,11 @@ impl Syncer {
             while let Ok(change) = self.changes.try_recv() {
                 self.take(change);
             }
+            if self.proxy.unreachable.has_changed().unwrap_or(false) {
+                let nodes = self.proxy.unreachable.borrow_and_update().clone();
+                self.tracker.set_unreachable(&nodes);
+                self.writer.must_check_flows = true;
+            }
             let started = base::clock::monotonic();
             let outcome = self.sync().await;
             let written = outcome.is_ok();
@@ -221,8 +250,14 @@ impl Syncer {
                     backoff.next_delay()
                 }
             };
-            tokio::time::sleep_until(started + self.proxy.config.min_sync_period).await;
+            // A dead node does not wait for the minimum period.
+            let mut unreachable = self.proxy.unreachable.clone();
             tokio::select! {
+                () = tokio::time::sleep_until(started + self.proxy.config.min_sync_period) => {}
+                Ok(()) = unreachable.changed() => continue,
+            }
+            tokio::select! {
+                Ok(()) = unreachable.changed() => {}
                 Some(change) = self.changes.recv() => self.take(change),
                 () = changed.notified() => {}
                 Some(()) = async { self.guard.as_mut()?.changed().await; Some(()) } => {}

@@ -29,12 +29,22 @@ pub struct Writer {
     mode: Option<Mode>,
     /// The UDP services with which all tracked connections were compared last.
     udp: Option<Frontends>,
+    /// Makes the next write compare all tracked connections, even if no UDP Service has changed.
+    pub(crate) must_check_flows: bool,
 }
 
 impl Default for Writer {
     fn default() -> Self {
         let chains = FAMILIES.map(|family| Chains::new(family, iptables::is_own));
-        Self { rules: TableReconciler::default(), sets: Sets::default(), has_sets: false, chains, mode: None, udp: None }
+        Self {
+            rules: TableReconciler::default(),
+            sets: Sets::default(),
+            has_sets: false,
+            chains,
+            mode: None,
+            udp: None,
+            must_check_flows: false,
+        }
     }
 }
 
@@ -149,14 +159,15 @@ impl Writer {
         if outcome == Outcome::Restored {
             tracing::warn!("restoring the Service rules, which another process removed");
         }
-        if outcome != Outcome::Restored && changed.is_some_and(|keys| keys.iter().all(|key| key.protocol != Protocol::Udp)) {
+        self.must_check_flows |= outcome == Outcome::Restored;
+        if !self.must_check_flows && changed.is_some_and(|keys| keys.iter().all(|key| key.protocol != Protocol::Udp)) {
             return Ok(());
         }
         let udp = Frontends::new(snapshot, &[Protocol::Udp]);
         // After the rules: what is forgotten before them would be learned again from the old ones.
-        if outcome == Outcome::Restored || self.udp.as_ref() != Some(&udp) {
+        if self.must_check_flows || self.udp.as_ref() != Some(&udp) {
             match forget_stale(net, snapshot, self.udp.as_ref()) {
-                Ok(()) => self.udp = Some(udp),
+                Ok(()) => (self.udp, self.must_check_flows) = (Some(udp), false),
                 Err(error) => tracing::error!(%error, "cannot clear stale conntrack entries; retrying at the next sync"),
             }
         }
