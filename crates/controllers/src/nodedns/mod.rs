@@ -118,8 +118,11 @@ impl NodeDns {
         let snapshot =
             Snapshot { backend, name: name.to_owned(), node: self.nodes.get(None, name), pods: self.pods.by_index(BY_NODE, name) };
         let present = self.slices.by_index(BY_NODE, name);
-        let mut wanted: Vec<_> =
-            present.iter().filter(|slice| is_bootstrap(slice)).filter_map(|slice| snapshot.bootstrap_slice(slice)).collect();
+        let mut wanted: Vec<_> = present
+            .iter()
+            .filter(|slice| is_bootstrap(slice))
+            .filter_map(|slice| snapshot.bootstrap_slice(slice, self.nodes.is_empty()))
+            .collect();
         // A node that joined under the first one's name has the label, and perhaps another address.
         if wanted.is_empty() || snapshot.node.as_ref().is_some_and(|node| node.labels().contains_key(LABEL)) {
             wanted = snapshot.slices().into_iter().map(|slice| self.with_free_name(slice)).collect();

@@ -55,12 +55,14 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// `None` if the slice is another node's.
-    pub fn bootstrap_slice(&self, present: &EndpointSlice) -> Option<EndpointSlice> {
+    /// `None` if the slice is another node's. `is_new_cluster`: no node has registered yet.
+    pub fn bootstrap_slice(&self, present: &EndpointSlice, is_new_cluster: bool) -> Option<EndpointSlice> {
         let server = Server::of_bootstrap(present).filter(|server| server.node == self.name)?;
         let mut metadata = present.metadata.clone();
         metadata.annotations.get_or_insert_default().insert(SERVER.into(), format!("{} {} {}", server.node, server.address, server.port));
-        Some(self.slice(metadata, &present.address_type, Some(server)))
+        // The empty slice stays, because a node that was deleted while running registers again.
+        let is_ready = self.node.as_deref().map(built_in::is_reachable).or(is_new_cluster.then_some(true));
+        Some(self.slice(metadata, &present.address_type, is_ready.map(|is_ready| Server { is_ready, ..server })))
     }
 
     /// One for each address family that has endpoints.
@@ -153,11 +155,24 @@ mod tests {
     }
 
     #[test]
+    fn a_bootstrap_slice_follows_its_node() {
+        let mut slice = snapshot(Backend::Nodes, "10053", "True").slices().remove(0);
+        for (ready, is_new, expected) in
+            [("", true, Some(true)), ("Unknown", false, Some(false)), ("", false, None), ("True", false, Some(true))]
+        {
+            let mut snapshot = snapshot(Backend::Nodes, "", ready);
+            snapshot.node.take_if(|_| ready.is_empty());
+            slice = snapshot.bootstrap_slice(&slice, is_new).unwrap();
+            assert_eq!(slice.endpoints.iter().flatten().find_map(|endpoint| endpoint.conditions.as_ref()?.ready), expected);
+        }
+    }
+
+    #[test]
     fn a_bootstrap_slice_returns_to_its_server() {
         let original = snapshot(Backend::Nodes, "10053", "True").slices().remove(0);
         let mut slice = original.clone();
         for backend in [Backend::Pods, Backend::Selector, Backend::Nodes] {
-            slice = snapshot(backend, "", "True").bootstrap_slice(&slice).unwrap();
+            slice = snapshot(backend, "", "True").bootstrap_slice(&slice, false).unwrap();
             assert_eq!((&slice.endpoints, &slice.ports) == (&original.endpoints, &original.ports), backend == Backend::Nodes);
         }
     }
