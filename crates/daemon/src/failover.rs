@@ -1,5 +1,7 @@
 //! Where a node finds the API when the server that it used is gone: all servers of the cluster, as the Service `kubernetes` names them, kept in a file for the next start.
 
+mod nodes;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,6 +14,8 @@ use kube::Config;
 use kube::api::ListParams;
 use node_state::layout::Layout;
 use node_state::servers::{remember, write_down};
+
+pub(crate) use self::nodes::Failover;
 
 /// Control planes come and go seldom, and nobody is told of it.
 const ASK_AGAIN: Duration = Duration::from_secs(60);

@@ -92,6 +92,14 @@ async fn pods_on_a_dead_node_are_one_finding() {
 }
 
 #[tokio::test]
+async fn an_unfenced_node_explains_why_stateful_pods_stay() {
+    let mut server = Server::with_node("Unknown");
+    assert!(server.report().await.to_string().contains("watchdog"));
+    server.objects[0]["spec"] = json!({"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoSchedule"}]});
+    assert!(!server.report().await.to_string().contains("watchdog"));
+}
+
+#[tokio::test]
 async fn forbidden_is_not_missing() {
     let mut server = Server::with_node("True");
     server.pod("web", &waiting("CreateContainerConfigError", ""));

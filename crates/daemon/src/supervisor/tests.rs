@@ -50,7 +50,8 @@ async fn a_leader_that_fails_or_stops_hands_over_without_waiting_for_a_poll() {
         let hour = Duration::from_secs(3600);
         let options =
             client::LeaderOptions { lease_duration: 2 * hour, retry_period: hour, ..client::LeaderOptions::new("default", "l", identity) };
-        let (supervisor, election) = (Supervisor::default(), Election { client: client.clone(), observer: client.clone(), options });
+        let (supervisor, election) =
+            (Supervisor::default(), Election { client: client.clone(), observer: client.clone(), options, short: None });
         supervisor.start_elected("scheduler", Some(election), |_| ready(Ok(()))).await.unwrap();
         reaches(&supervisor, "scheduler", state, 0).await;
         supervisor

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::coordination::v1::{Lease, LeaseSpec};
 use client::{Api, Client};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
 
 use crate::context::Context;
 use crate::objects::{api_text, has_reason};
@@ -55,6 +55,11 @@ pub async fn renew(client: &Client, name: &str, seconds: i32, uid: Option<String
     match written {
         Ok(written) => lease.metadata.resource_version = Some(written.revision().to_string()),
         Err(error) if has_reason(&error, "AlreadyExists") => return api.get(name).await,
+        // Fencing heartbeats annotate the Lease so often that, with a slow API, another read and update would lose again.
+        Err(error) if has_reason(&error, "Conflict") => {
+            let patch = serde_json::json!({"metadata": {"ownerReferences": lease.metadata.owner_references}, "spec": lease.spec});
+            return api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+        }
         Err(error) => return Err(error),
     }
     Ok(lease)
@@ -74,4 +79,19 @@ fn filled(name: &str, seconds: i32, uid: Option<String>, mut lease: Lease) -> Le
         lease.metadata.owner_references = Some(vec![owner]);
     }
     lease
+}
+
+#[cfg(test)]
+mod tests {
+    use client::script::{Script, status};
+
+    #[tokio::test]
+    async fn a_conflict_does_not_cost_a_renewal() {
+        let lease = r#"{"metadata": {"resourceVersion": "1"}}"#.to_owned();
+        let script = Script::new([lease.clone(), status(409, "Conflict").to_string(), lease]);
+        script.code(1, 409);
+        super::renew(&script.client(), "node", 40, None, None).await.unwrap();
+        let patch = script.requests().remove(2);
+        assert!(patch.starts_with("PATCH") && patch.contains("renewTime") && !patch.contains("resourceVersion"), "{patch}");
+    }
 }

@@ -9,6 +9,8 @@ use crate::object::{Json, Object};
 use crate::snapshot::Lookup;
 use crate::{Finding, Fix, Ref};
 
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
 pub fn check(cx: &Context, node: &Object) -> Verdict {
     Verdict::from(failure(node)).or_else(|| {
         if !node.flag("spec.unschedulable") {
@@ -46,13 +48,13 @@ fn not_ready(node: &Object) -> Option<Finding> {
     };
     let since = condition.time("lastTransitionTime").map(|time| format!(" since {time}")).unwrap_or_default();
     let evidence = format!("Ready={}{since}", condition.text("status"));
-    Some(
-        Finding::new("NodeNotReady", id, format!("{id} is not ready"))
-            .evidence(evidence)
-            .evidence(message(condition))
-            .fix(fix)
-            .without_history(),
-    )
+    let mut finding = Finding::new("NodeNotReady", id, format!("{id} is not ready")).evidence(evidence).evidence(message(condition));
+    if condition["status"] == "Unknown" && node.items("spec.taints").all(|taint| taint["key"] != OUT_OF_SERVICE) {
+        finding = finding.evidence(format!(
+            "StatefulSet pods and attached volumes stay until the node is fenced: by --fast-failover with a watchdog, or by the taint {OUT_OF_SERVICE}"
+        ));
+    }
+    Some(finding.fix(fix).without_history())
 }
 
 pub fn failure(node: &Object) -> Option<Finding> {
