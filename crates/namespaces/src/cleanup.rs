@@ -28,6 +28,13 @@ impl Namespaces {
         })
     }
 
+    /// Signals the same processes, without waiting.
+    pub fn signal_processes(&self, directory: &Path, signal: Signal) {
+        for pid in self.processes(&directory.to_string_lossy()).into_iter().filter_map(Pid::from_raw) {
+            _ = kill_process(pid, signal);
+        }
+    }
+
     fn processes(&self, directory: &str) -> Vec<i32> {
         let is_inside = |pid: &i32| {
             fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|namespace| namespace == self.network)

@@ -95,6 +95,23 @@ impl TestHost {
         self.configure(prefix, gateway)
     }
 
+    /// Signals every process of the host, including its containers.
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        self.namespaces.signal_processes(self.folder.path(), signal);
+    }
+
+    /// Kills every process. In cgroup v1, a frozen one dies only when it is thawed.
+    pub fn power_off(&self) -> Result<()> {
+        self.signal(rustix::process::Signal::KILL);
+        let thaw = r#"find "/sys/fs/cgroup/freezer/$0"* -name freezer.state | while read -r file; do echo THAWED >"$file"; done; true"#;
+        run(Command::new("sh").args(["-c", thaw, &self.cgroup_prefix()]))
+    }
+
+    /// A node names its cgroup after its data directory.
+    fn cgroup_prefix(&self) -> String {
+        format!("oxikube{}-", self.folder.path().display()).replace('/', "-")
+    }
+
     fn link(&self) -> String {
         format!("oxi-{}", self.name)
     }
@@ -154,8 +171,7 @@ impl TestHost {
 
 impl Drop for TestHost {
     fn drop(&mut self) {
-        // A node names its cgroup after its data directory.
-        let cgroups = format!("oxikube{}-", self.folder.path().display()).replace('/', "-");
+        let cgroups = self.cgroup_prefix();
         if let Err(error) = self.namespaces.kill_processes(self.folder.path()).and_then(|()| namespaces::remove_cgroups(&cgroups)) {
             eprintln!("{}: {error}", self.name);
         }

@@ -6,6 +6,7 @@ pub mod answers;
 pub mod cgroups;
 mod clock;
 pub mod cluster;
+pub mod failover;
 pub mod host;
 pub mod lan;
 pub mod machine;
