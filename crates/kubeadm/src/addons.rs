@@ -40,9 +40,11 @@ pub fn proxy(settings: &Settings) -> Result<Vec<Value>> {
     // Nothing else routes Services yet, so it needs the API server's own address.
     let files = json!({ "config.conf": yaml(&config)?, "kubeconfig.conf": kubeconfig(&format!("https://{}", settings.endpoint()))? });
     let (volume, mount) = mounted("kube-proxy", PROXY_FILES);
+    let mut command = vec!["kube-proxy".into(), format!("--config={PROXY_FILES}/config.conf"), "--hostname-override=$(NODE_NAME)".into()];
+    command.extend(settings.cluster.version_flag());
     let container = json!({
         "name": "kube-proxy", "image": image::PROGRAM, "imagePullPolicy": "IfNotPresent",
-        "command": ["kube-proxy", format!("--config={PROXY_FILES}/config.conf"), "--hostname-override=$(NODE_NAME)"],
+        "command": command,
         "env": [{ "name": "NODE_NAME", "valueFrom": { "fieldRef": { "fieldPath": "spec.nodeName" } } }],
         "securityContext": { "privileged": true }, "volumeMounts": [mount],
     });

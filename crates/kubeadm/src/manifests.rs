@@ -75,12 +75,15 @@ fn command(program: &str, ours: Vec<(&str, String)>, told: &[Arg]) -> Vec<String
 
 /// The manifest of a component of the control plane. `signs`: whether the key of the cluster's authority is on this machine.
 pub fn component(settings: &Settings, name: &str, signs: bool) -> Value {
-    match name {
+    let mut pod = match name {
         "kube-apiserver" => apiserver(settings),
         "kube-controller-manager" => controller_manager(settings, signs),
         _ => scheduler(settings),
+    };
+    if !pod.command.iter().any(|word| word.starts_with("--emulated-version=")) {
+        pod.command.extend(settings.cluster.version_flag());
     }
-    .manifest()
+    pod.manifest()
 }
 
 /// The last value that a flag is told.
@@ -452,5 +455,17 @@ mod tests {
         assert_eq!(asked(component(&settings, "kube-scheduler", true)), "192.0.2.5:10259");
         assert_eq!(asked(component(&settings, "kube-controller-manager", true)), "127.0.0.1:10257");
         assert_eq!(asked(etcd(&settings, &[])), "192.0.2.5:9381");
+    }
+
+    #[test]
+    fn components_get_the_clusters_version() {
+        for (version, expected) in [("v1.34.3", Some("1.34")), ("stable-1.37", Some("1.37")), ("v1.36.0", None), ("stable-1", None)] {
+            let mut settings = Settings::default();
+            settings.cluster.kubernetes_version = version.into();
+            let proxy = crate::addons::proxy(&settings).unwrap().pop().unwrap()["spec"]["template"].take();
+            for pod in COMPONENTS.map(|name| component(&settings, name, true)).iter().chain([&proxy]) {
+                assert_eq!(flag(pod, "emulated-version"), expected, "{version}");
+            }
+        }
     }
 }

@@ -54,13 +54,18 @@ pub async fn among(certificates: &Path, urls: &[String]) -> Result<Etcd> {
     Err(last)
 }
 
+/// An HTTP client with this host's certificate from etcd's CA.
+pub async fn client(certificates: &Path, url: &str) -> Result<Client> {
+    let file = |name: &str| certificates.join("etcd").join(name).display().to_string();
+    let cluster = json!({ "server": url, "certificate-authority": file("ca.crt") });
+    let user = json!({ "client-certificate": file("healthcheck-client.crt"), "client-key": file("healthcheck-client.key") });
+    let config = client::config_of(&cluster, &user).await?;
+    Ok(client::from_config(config, connection::AGENT, None)?)
+}
+
 impl Etcd {
     async fn connect(certificates: &Path, url: &str) -> Result<Self> {
-        let file = |name: &str| certificates.join("etcd").join(name).display().to_string();
-        let cluster = json!({ "server": url, "certificate-authority": file("ca.crt") });
-        let user = json!({ "client-certificate": file("healthcheck-client.crt"), "client-key": file("healthcheck-client.key") });
-        let config = client::config_of(&cluster, &user).await?;
-        Ok(Self(client::from_config(config, connection::AGENT, None)?))
+        client(certificates, url).await.map(Self)
     }
 
     async fn call(&self, method: &str, body: &Value) -> Result<Value> {
@@ -145,6 +150,16 @@ impl Etcd {
             }
         }
         Ok(())
+    }
+
+    pub async fn peer_urls(&self, id: u64) -> Result<Vec<String>> {
+        let (list, id) = (self.call("list", &json!({})).await?, json!(id.to_string()));
+        let member = list["members"].as_array().into_iter().flatten().find(|member| member["ID"] == id).context("no such etcd member")?;
+        Ok(serde_json::from_value(member["peerURLs"].clone())?)
+    }
+
+    pub async fn update(&self, id: u64, peer_url: &str) -> Result<()> {
+        self.call("update", &json!({ "ID": id.to_string(), "peerURLs": [peer_url] })).await.map(drop)
     }
 
     pub async fn has_member(&self, id: u64) -> Result<bool> {

@@ -17,6 +17,8 @@ use crate::{daemon, logs};
 
 pub const CONFIG: &str = "/var/lib/kubelet/config.yaml";
 pub const FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+/// The flag for the cluster's version. It is not in [`FLAGS`], which upstream's kubelet reads too, and would reject.
+const VERSION: &str = "/var/lib/kubelet/kubeadm-version.env";
 const UNIT: &str = "/etc/systemd/system/kubelet.service";
 /// By this line a unit of ours is told from one that a package brought.
 const MARK: &str = "# Written by kubeadm, which removes it, too.";
@@ -54,11 +56,18 @@ fn executable() -> Result<PathBuf> {
 fn unit() -> Result<String> {
     Ok(format!(
         "{MARK}\n[Unit]\nDescription=kubelet: runs the pods of this node\nWants=network-online.target\nAfter=network-online.target containerd.service\nStartLimitIntervalSec=0\n\n\
-         [Service]\nEnvironmentFile=-{FLAGS}\nEnvironmentFile=-{OF_ADMIN}\nExecStart={} kubelet {} $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS\n\
+         [Service]\nEnvironmentFile=-{VERSION}\nEnvironmentFile=-{FLAGS}\nEnvironmentFile=-{OF_ADMIN}\nExecStart={} kubelet {} $KUBELET_VERSION_ARGS $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS\n\
          Restart=always\nRestartSec=10\n\n[Install]\nWantedBy=multi-user.target\n",
         executable()?.display(),
         arguments().join(" ")
     ))
+}
+
+pub fn write_version(root: &Root, cluster: &crate::config::ClusterConfiguration) -> Result<()> {
+    match cluster.version_flag() {
+        Some(flag) => root.write(VERSION, &format!("KUBELET_VERSION_ARGS=\"{flag}\"\n"), 0o644),
+        None => root.remove(VERSION).map(drop),
+    }
 }
 
 /// Starts the kubelet, or starts it again with the files that are there now.
@@ -162,7 +171,12 @@ async fn is_well(address: &str) -> Result<bool> {
 /// The kubelet's flags beside `arguments`: kubeadm's, then those of the machine's admin.
 fn further_arguments(root: &Root) -> Result<Vec<String>> {
     let text = |file: &str| Ok::<_, anyhow::Error>(root.read(file)?.unwrap_or_default());
-    Ok([words(&text(FLAGS)?, "KUBELET_KUBEADM_ARGS"), words(&text(OF_ADMIN)?, "KUBELET_EXTRA_ARGS")].concat())
+    Ok([
+        words(&text(VERSION)?, "KUBELET_VERSION_ARGS"),
+        words(&text(FLAGS)?, "KUBELET_KUBEADM_ARGS"),
+        words(&text(OF_ADMIN)?, "KUBELET_EXTRA_ARGS"),
+    ]
+    .concat())
 }
 
 /// What a flag of the kubelet is on this machine.

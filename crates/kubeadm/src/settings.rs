@@ -48,7 +48,7 @@ pub struct Flags {
     /// Image repository; ignored with a warning, because images are built locally
     #[arg(long, global = true)]
     pub image_repository: Option<String>,
-    /// Kubernetes version; only this binary's version is supported
+    /// Kubernetes version; `oxikube version` lists the supported ones
     #[arg(long, global = true)]
     pub kubernetes_version: Option<String>,
     /// Node name; defaults to the hostname
@@ -206,7 +206,7 @@ impl Settings {
         check.cluster(cluster);
         check.finish()?;
         // It may have been `stable`, or without its v.
-        cluster.kubernetes_version = crate::config::KUBERNETES_VERSION.into();
+        cluster.kubernetes_version = cluster.release().git_version().into();
         Ok(())
     }
 

@@ -59,8 +59,8 @@ fn registration(node: &mut Map<String, Value>, notes: &mut Vec<String>) {
 pub fn to_own_version(value: &mut Value, notes: &mut Vec<String>) {
     let Some(version) = value.get_mut("kubernetesVersion") else { return };
     let told = version.as_str().unwrap_or_default().trim_start_matches('v').to_owned();
-    if told.starts_with(|first: char| first.is_ascii_digit()) && told != KUBERNETES_VERSION.trim_start_matches('v') {
-        notes.push(format!("kubernetesVersion is {KUBERNETES_VERSION}, not v{told}: this binary supports only that version"));
+    if told.starts_with(|first: char| first.is_ascii_digit()) && super::release(&told).is_err() {
+        notes.push(format!("kubernetesVersion is {KUBERNETES_VERSION}, not v{told}: this binary does not serve that version"));
         *version = json!(KUBERNETES_VERSION);
     }
 }

@@ -8,14 +8,38 @@ pub mod types;
 pub mod validate;
 
 use anyhow::Result;
+use api::release::Release;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 pub use documents::Documents;
 pub use types::{ClusterConfiguration, InitConfiguration, JoinConfiguration};
 
-/// The Kubernetes version that this program is.
-pub const KUBERNETES_VERSION: &str = "v1.36.0";
+/// The Kubernetes version of a new cluster, and the one that kubeadm reports as its own.
+pub const KUBERNETES_VERSION: &str = Release::DEFAULT.git_version();
+
+/// Also accepts upstream's labels, such as `stable`, `stable-1.35` and `latest`. `None` for one that names no minor version.
+pub fn release(version: &str) -> Result<Option<Release>, api::release::UnknownRelease> {
+    match version.strip_prefix("stable").or_else(|| version.strip_prefix("latest")).map_or(version, |rest| rest.trim_start_matches('-')) {
+        "" => Ok(None),
+        "1" if version != "1" => Ok(None),
+        number => number.parse().map(Some),
+    }
+}
+
+impl ClusterConfiguration {
+    /// A cluster of upstream's may have a version that this binary does not serve.
+    pub fn release(&self) -> Release {
+        release(&self.kubernetes_version).ok().flatten().unwrap_or_default()
+    }
+
+    /// For every component. It is left out where possible, because oxikube 0.3.0 rejects the flag.
+    pub fn version_flag(&self) -> Option<String> {
+        Some(self.release())
+            .filter(|release| [Release::DEFAULT, Release::UNRECORDED] != [*release; 2])
+            .map(|release| format!("--emulated-version={release}"))
+    }
+}
 
 /// Fields that upstream writes although they are empty.
 const ALWAYS: &[&str] = &["apiServer", "controllerManager", "dns", "proxy", "scheduler"];

@@ -5,12 +5,12 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::Documents;
 use super::defaults::{ALGORITHM, IMAGES, USUAL_ALGORITHM};
 use super::types::{
     Arg, BootstrapToken, ClusterConfiguration, Endpoint, InitConfiguration, JoinConfiguration, NodeRegistration, ResetConfiguration,
     Timeouts, UpgradeConfiguration,
 };
-use super::{Documents, KUBERNETES_VERSION};
 use crate::machine;
 use crate::manifests::told_value;
 use crate::token::{self, Token};
@@ -200,16 +200,12 @@ impl Check {
 
     /// Patch versions have the same API, and files name whichever was the newest.
     fn version(&mut self, told: &str) {
-        let (version, own) = (told.trim_start_matches('v'), KUBERNETES_VERSION.trim_start_matches('v'));
-        if version == own || version.starts_with("stable") || version.starts_with("latest") {
-            return;
-        }
-        let why = format!("this binary is Kubernetes {KUBERNETES_VERSION}, and runs the control plane itself");
-        let patch = version.strip_prefix(own.trim_end_matches(|c: char| c.is_ascii_digit()));
-        if patch.is_some_and(|patch| patch.starts_with(|c: char| c.is_ascii_digit())) {
-            eprintln!("[config] WARNING: kubernetesVersion is {told}, but {why}");
-        } else {
-            self.invalid("kubernetesVersion", told, why);
+        match super::release(told) {
+            Err(error) => self.invalid("kubernetesVersion", told, error.to_string()),
+            Ok(Some(release)) if !release.git_version().contains(told) => {
+                eprintln!("[config] WARNING: kubernetesVersion is {told}, but this binary serves it as {}", release.git_version());
+            }
+            Ok(_) => {}
         }
     }
 
@@ -357,7 +353,7 @@ mod tests {
     #[test]
     fn what_would_have_no_effect_is_refused() {
         assert!(faults(|cluster| cluster.encryption_algorithm = "RSA-4096".into()).contains("ECDSA-P256; remove the field"));
-        assert!(faults(|cluster| cluster.kubernetes_version = "v1.35.1".into()).contains("this binary is Kubernetes v1.36.0"));
+        assert!(faults(|cluster| cluster.kubernetes_version = "v1.33.1".into()).contains("supported versions: 1.34"));
         assert!(faults(|cluster| cluster.feature_gates = [("RootlessControlPlane".to_owned(), true)].into()).contains("no feature gates"));
         assert!(faults(|cluster| cluster.networking.pod_subnet = "10.96.3.0/24".into()).contains("overlaps"));
         let both = faults(|cluster| (cluster.certificates_dir, cluster.kubernetes_version) = ("pki".into(), "x".into()));

@@ -167,6 +167,7 @@ pub fn kubelet_start(work: &Work) -> BoxFuture<'_, Result<()>> {
         }
         say!("[kubelet-start] Writing kubelet environment file with flags to file {:?}", service::FLAGS);
         work.root.write(service::FLAGS, &service::environment(&node_flags(work)), 0o644)?;
+        service::write_version(&work.root, &work.settings.cluster)?;
         say!("[kubelet-start] Writing kubelet configuration to file {:?}", service::CONFIG);
         let config = components::kubelet(work.settings.kubelet.as_ref(), &work.settings.cluster)?;
         work.root.write(service::CONFIG, &yaml(&work.patches.apply(patches::KUBELET, config)?)?, 0o644)?;

@@ -160,7 +160,7 @@ pub fn dns(work: &Work) -> BoxFuture<'_, Result<()>> {
         if !work.dry_run && !work.alone.print_manifest {
             // Somebody may have scaled it.
             let present = Api::<Deployment>::namespaced(work.client().await?.clone(), "kube-system").get_opt("coredns").await?;
-            replicas = present.and_then(|present| present.spec?.replicas);
+            replicas = present.and_then(|present| present.spec.replicas);
         }
         work.apply(patched(work, addons::dns(&work.settings, replicas)?, "Deployment", patches::DNS)?).await?;
         if !work.alone.print_manifest {

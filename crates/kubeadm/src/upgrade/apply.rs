@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{Common, check_version, configuration, is_plane, plan, pods, work};
 use crate::certs::renew;
 use crate::config::types::UpgradeStep;
-use crate::config::{KUBERNETES_VERSION, to_yaml, yaml};
+use crate::config::{to_yaml, yaml};
 use crate::image::Program;
 use crate::phases::{Phase, Shared, Thing, Work, finish, listing, preflight, run, run_named};
 use crate::text::{print, say};
@@ -21,11 +21,11 @@ use crate::{components, machine, patches, service, uploaded};
 
 #[derive(Debug, clap::Args)]
 pub struct Apply {
-    /// The version to upgrade to, which is that of this binary; or `phase` and a phase, to run that alone
+    /// The version to upgrade to, by default the cluster's; or `phase` and a phase, to run that alone
     words: Vec<String>,
     #[command(flatten)]
     common: Common,
-    /// Ignored: this binary always upgrades to its own version
+    /// Ignored: this binary has no pre-release versions
     #[arg(long, hide = true)]
     allow_experimental_upgrades: bool,
     #[arg(long, hide = true)]
@@ -124,14 +124,14 @@ pub async fn cluster(options: Apply, program: &'static dyn Program) -> Result<()
         Some((_, more)) => bail!("expected one version, got {}: {}", options.words.len(), more.join(" ")),
         None => (told.kubernetes_version.clone(), None),
     };
-    check_version(&version)?;
+    let wanted = check_version(&version)?;
     if options.allow_experimental_upgrades || options.allow_release_candidate_upgrades {
-        eprintln!(
-            "[upgrade] This kubeadm upgrades to its own version, {KUBERNETES_VERSION}, and knows no other: --allow-... changes nothing"
-        );
+        eprintln!("[upgrade] This kubeadm knows only the versions that it serves: --allow-... changes nothing");
     }
     say!("[upgrade] Reading configuration from the \"kubeadm-config\" ConfigMap in namespace \"kube-system\"...");
-    let work = work(options.common.kubeconfig.as_deref(), &told, file.timeouts, program).await?;
+    let mut work = work(options.common.kubeconfig.as_deref(), &told, file.timeouts, program).await?;
+    let version = wanted.unwrap_or(work.settings.cluster.release()).git_version();
+    work.settings.cluster.kubernetes_version = version.into();
     if !is_plane(&work.root) {
         bail!("this host has no control plane: run `kubeadm upgrade apply` on one that has, and `kubeadm upgrade node` here");
     }
@@ -142,16 +142,16 @@ pub async fn cluster(options: Apply, program: &'static dyn Program) -> Result<()
     if let Some(phase) = phase {
         return run_named(&of_cluster(), phase, &upgrade).await;
     }
-    say!("[upgrade/version] You have chosen to upgrade the cluster version to {KUBERNETES_VERSION:?}");
+    say!("[upgrade/version] You have chosen to upgrade the cluster version to {version:?}");
     if !(options.yes || upgrade.told.force_upgrade == Some(true) || upgrade.work.dry_run) {
         confirm()?;
     }
     run(&of_cluster(), &upgrade.told.skip_phases, &upgrade).await?;
     if !upgrade.work.dry_run {
-        say!("\n[upgrade] SUCCESS! A control plane node of your cluster was upgraded to {KUBERNETES_VERSION:?}.\n");
+        say!("\n[upgrade] SUCCESS! A control plane node of your cluster was upgraded to {version:?}.\n");
         say!("[upgrade] Now please proceed with upgrading the rest of the nodes by following the right order.");
         say!(
-            "[upgrade] To roll back, install the previous binary and run its `kubeadm upgrade apply`: nothing that was written meanwhile is lost."
+            "[upgrade] To roll back within a Kubernetes version, install the previous binary and run its `kubeadm upgrade apply`: nothing that was written meanwhile is lost."
         );
     }
     Ok(())
@@ -188,7 +188,8 @@ fn check(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
 fn check_cluster(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
     async {
         preflight::of_upgrade(&upgrade.work).await?;
-        let obstacles = plan::in_the_way(upgrade.work.client().await?).await?;
+        let version = upgrade.work.settings.cluster.release().git_version();
+        let obstacles = plan::in_the_way(upgrade.work.client().await?, version).await?;
         if obstacles.is_empty() {
             return Ok(());
         }
@@ -197,7 +198,7 @@ fn check_cluster(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
             say!("[upgrade/version] Found potential version compatibility errors, but skipping since the --force flag is set:{lines}");
             return Ok(());
         }
-        bail!("the versions of this cluster are incompatible with {KUBERNETES_VERSION}:{lines}\nFix this first, or continue anyway with --force")
+        bail!("the versions of this cluster are incompatible with {version}:{lines}\nFix this first, or continue anyway with --force")
     }
     .boxed()
 }
@@ -295,7 +296,8 @@ fn control_plane(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
 }
 
 async fn exchange(work: &Work, with_certificates: bool, with_etcd: bool) -> Result<()> {
-    say!("[upgrade/control-plane] Upgrading your static Pod-hosted control plane to version {KUBERNETES_VERSION:?} (timeout: 5m0s)...");
+    let version = work.settings.cluster.release().git_version();
+    say!("[upgrade/control-plane] Upgrading your static Pod-hosted control plane to version {version:?} (timeout: 5m0s)...");
     let program = give_images(work).await?;
     if with_certificates {
         for renewable in renew::all(&work.settings) {
@@ -321,6 +323,7 @@ fn kubelet(upgrade: &Upgrade) -> BoxFuture<'_, Result<()>> {
         }
         say!("[upgrade/kubelet-config] Writing kubelet configuration to file {:?}", service::CONFIG);
         work.root.write(service::CONFIG, &yaml(&config)?, 0o644)?;
+        service::write_version(&work.root, &work.settings.cluster)?;
         // Ours is this program; one that a package brought takes the new file up, too.
         service::start(&work.root).await?;
         say!("[upgrade/kubelet-config] The kubelet configuration for this node was successfully upgraded!");

@@ -13,7 +13,7 @@ use crate::text::print;
 
 #[derive(Debug, clap::Args)]
 pub struct Diff {
-    /// The version to upgrade to: that of this binary
+    /// The version to upgrade to; by default the cluster's
     version: Option<String>,
     /// A kubeadm configuration file; - is the standard input
     #[arg(long)]
@@ -37,9 +37,10 @@ pub struct Diff {
 
 pub async fn run(options: Diff, program: &'static dyn Program) -> Result<()> {
     let file = configuration(options.config.as_deref())?;
-    check_version(options.version.as_ref().unwrap_or(&file.diff.kubernetes_version))?;
+    let wanted = check_version(options.version.as_ref().unwrap_or(&file.diff.kubernetes_version))?;
     let told = UpgradeStep { dry_run: Some(true), patches: file.apply.patches, ..UpgradeStep::default() };
-    let work = super::work(options.kubeconfig.as_deref(), &told, file.timeouts, program).await?;
+    let mut work = super::work(options.kubeconfig.as_deref(), &told, file.timeouts, program).await?;
+    work.settings.cluster.kubernetes_version = wanted.unwrap_or(work.settings.cluster.release()).git_version().into();
     let context = options.context_lines.unwrap_or(file.diff.context_lines);
     let told = [options.api_server_manifest, options.controller_manager_manifest, options.scheduler_manifest];
     for (name, path) in COMPONENTS.iter().zip(told) {

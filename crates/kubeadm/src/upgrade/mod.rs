@@ -8,13 +8,14 @@ mod pods;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow};
+use api::release::Release;
 use clap::Args;
 use tokio::sync::OnceCell;
 
 use crate::config::types::{Endpoint, NodeRegistration, Timeouts, UpgradeConfiguration, UpgradeStep};
 use crate::config::validate::Check;
-use crate::config::{InitConfiguration, KUBERNETES_VERSION, documents};
+use crate::config::{InitConfiguration, documents};
 use crate::image::Program;
 use crate::manifests::flag;
 use crate::patches::Patches;
@@ -114,16 +115,11 @@ impl Common {
     }
 }
 
-/// This program goes to no other version than its own: `v1.36.0`, `1.36.0`, `stable` are names of it.
-fn check_version(wanted: &str) -> Result<()> {
-    let wanted = wanted.trim_start_matches('v');
-    let is_own =
-        wanted.is_empty() || wanted == KUBERNETES_VERSION.trim_start_matches('v') || wanted.starts_with("stable") || wanted == "latest";
-    ensure!(
-        is_own,
-        "the version argument is invalid due to these fatal errors:\n\n\t- Specified version to upgrade to \"v{wanted}\" is not that of kubeadm, {KUBERNETES_VERSION}. Install kubeadm v{wanted} first\n\nPlease fix the misalignments highlighted above and try upgrading again"
-    );
-    Ok(())
+/// `None` keeps the cluster's version, and replaces only the binary.
+fn check_version(wanted: &str) -> Result<Option<Release>> {
+    crate::config::release(wanted).map_err(|error| anyhow!(
+        "the version argument is invalid due to these fatal errors:\n\n\t- {error}. Install kubeadm {wanted} first\n\nPlease fix the misalignments highlighted above and try upgrading again"
+    ))
 }
 
 fn is_plane(root: &Root) -> bool {
@@ -181,10 +177,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_to_the_programs_own_version() {
-        for good in ["", "v1.36.0", "1.36.0", "stable-1"] {
+    fn only_to_a_served_version() {
+        for good in ["", "v1.36.0", "1.37.2", "stable-1"] {
             assert!(check_version(good).is_ok(), "{good}");
         }
-        assert!(check_version("v1.37.1").unwrap_err().to_string().contains("Install kubeadm v1.37.1 first"));
+        assert!(check_version("v1.99.1").unwrap_err().to_string().contains("Install kubeadm v1.99.1 first"));
     }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use api::core::v1::Node;
+use api::release::Release;
 use clap::Args;
 use client::{Api, Client, ResourceExt};
 use kube::api::ListParams;
@@ -20,7 +21,7 @@ const KUBELETS_BEHIND: i64 = 3;
 
 #[derive(Debug, clap::Args)]
 pub struct Plan {
-    /// The version to upgrade to: that of this binary
+    /// The version to upgrade to; by default the next minor version, up to kubeadm's
     version: Option<String>,
     /// The kubeconfig file to use when talking to the cluster
     #[arg(long, default_value = connection::ADMIN)]
@@ -37,7 +38,7 @@ pub struct Plan {
     _idle: Idle,
 }
 
-/// A plan checks nothing that could be ignored, and this program is the only version that it knows.
+/// A plan checks nothing that could be ignored, and knows no pre-release versions.
 #[derive(Debug, Args)]
 struct Idle {
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -54,7 +55,7 @@ struct Idle {
 type Part = (String, String, String);
 
 pub async fn run(options: Plan) -> Result<()> {
-    super::check_version(options.version.as_deref().unwrap_or_default())?;
+    let wanted = super::check_version(options.version.as_deref().unwrap_or_default())?;
     let told = super::configuration(options.config.as_deref())?.plan;
     let (client, is_text) = (connection::connect(&options.kubeconfig).await?, options.printed.is_text());
     if is_text {
@@ -64,18 +65,20 @@ pub async fn run(options: Plan) -> Result<()> {
     if is_text && options.print_config.or(told.print_config) == Some(true) {
         print(&to_yaml(&cluster)?);
     }
+    let next = Release::all().find(|release| *release > cluster.release() && *release <= Release::DEFAULT);
+    let target = wanted.or(next).unwrap_or(cluster.release()).git_version();
     let (configured, server) = (cluster.kubernetes_version, version_of(&client).await?);
     if !is_text {
         let mut parts = vec![("kube-apiserver".to_owned(), String::new(), server)];
         parts.extend(kubelets(&client).await?);
-        return options.printed.objects("UpgradePlan", vec![as_output(&parts)]);
+        return options.printed.objects("UpgradePlan", vec![as_output(&parts, target)]);
     }
     say!("[upgrade/versions] Cluster version: {}", server.trim_start_matches('v'));
     say!("[upgrade/versions] kubeadm version: {KUBERNETES_VERSION}\n");
     let mut parts = vec![("kube-apiserver".to_owned(), String::new(), server), ("kubeadm-config".to_owned(), String::new(), configured)];
     parts.extend(kubelets(&client).await?);
-    print(&plan(&parts));
-    let obstacles = [obstacles(&parts, KUBERNETES_VERSION), removed_apis(&client).await?].concat();
+    print(&plan(&parts, target));
+    let obstacles = [obstacles(&parts, target), removed_apis(&client, target).await?].concat();
     if !obstacles.is_empty() {
         say!("\nProblems that block the upgrade:\n{}", obstacles.iter().map(|line| format!("  - {line}")).collect::<Vec<_>>().join("\n"));
     }
@@ -83,17 +86,17 @@ pub async fn run(options: Plan) -> Result<()> {
 }
 
 /// As upstream tells it to programs: nothing where all have this version.
-fn as_output(parts: &[Part]) -> Value {
-    let others = parts.iter().filter(|(.., version)| version != KUBERNETES_VERSION);
+fn as_output(parts: &[Part], target: &str) -> Value {
+    let others = parts.iter().filter(|(.., version)| version != target);
     let component = |(name, node, version): &Part| {
-        let mut told = json!({ "name": name, "currentVersion": version, "newVersion": KUBERNETES_VERSION });
+        let mut told = json!({ "name": name, "currentVersion": version, "newVersion": target });
         if !node.is_empty() {
             told["nodeName"] = node.as_str().into();
         }
         told
     };
     let components: Vec<Value> = others.map(component).collect();
-    let upgrade = json!({ "description": "the version of this binary", "components": components });
+    let upgrade = json!({ "description": "a version that this binary serves", "components": components });
     json!({ "availableUpgrades": if components.is_empty() { Vec::new() } else { vec![upgrade] }, "configVersions": [] })
 }
 
@@ -107,10 +110,10 @@ async fn kubelets(client: &Client) -> Result<Vec<Part>> {
 }
 
 /// Versions in the cluster that do not go together with this one.
-pub async fn in_the_way(client: &Client) -> Result<Vec<String>> {
+pub async fn in_the_way(client: &Client, target: &str) -> Result<Vec<String>> {
     let mut parts = vec![("kube-apiserver".to_owned(), String::new(), version_of(client).await?)];
     parts.extend(kubelets(client).await?);
-    Ok(obstacles(&parts, KUBERNETES_VERSION))
+    Ok(obstacles(&parts, target))
 }
 
 async fn version_of(client: &Client) -> Result<String> {
@@ -120,21 +123,16 @@ async fn version_of(client: &Client) -> Result<String> {
     Ok(version["gitVersion"].as_str().unwrap_or_default().to_owned())
 }
 
-fn plan(parts: &[Part]) -> String {
-    let others: Vec<&Part> = parts.iter().filter(|(.., version)| version != KUBERNETES_VERSION).collect();
+fn plan(parts: &[Part], target: &str) -> String {
+    let others: Vec<&Part> = parts.iter().filter(|(.., version)| version != target).collect();
     if others.is_empty() {
         return format!(
-            "All parts of the cluster have this version, {KUBERNETES_VERSION}: there is nothing to upgrade but this binary itself, by: kubeadm upgrade apply\n"
+            "All parts of the cluster have this version, {target}: there is nothing to upgrade but this binary itself, by: kubeadm upgrade apply\n"
         );
     }
     let mut rows = vec![["COMPONENT", "NODE", "CURRENT", "TARGET"].map(str::to_owned).to_vec()];
-    rows.extend(
-        others.into_iter().map(|(part, node, version)| vec![part.clone(), node.clone(), version.clone(), KUBERNETES_VERSION.to_owned()]),
-    );
-    format!(
-        "{}\nYou can now apply the upgrade by executing the following command:\n\n\tkubeadm upgrade apply {KUBERNETES_VERSION}\n",
-        table(&rows)
-    )
+    rows.extend(others.into_iter().map(|(part, node, version)| vec![part.clone(), node.clone(), version.clone(), target.to_owned()]));
+    format!("{}\nYou can now apply the upgrade by executing the following command:\n\n\tkubeadm upgrade apply {target}\n", table(&rows))
 }
 
 fn minor(version: &str) -> Option<i64> {
@@ -166,10 +164,10 @@ fn obstacles(parts: &[Part], target: &str) -> Vec<String> {
 }
 
 /// Versions of APIs that clients still ask for and that the target version has no more. The API server counts them.
-async fn removed_apis(client: &Client) -> Result<Vec<String>> {
+async fn removed_apis(client: &Client, target: &str) -> Result<Vec<String>> {
     let request = http::Request::get("/metrics").body(Vec::new())?;
     let metrics = client.request_text(request).await.context("asking the API server which deprecated APIs are in use")?;
-    Ok(asked_for(&metrics, KUBERNETES_VERSION))
+    Ok(asked_for(&metrics, target))
 }
 
 /// Out of the metric `apiserver_requested_deprecated_apis`.
@@ -207,8 +205,8 @@ mod tests {
 
     #[test]
     fn only_other_versions_are_listed() {
-        assert!(plan(&[part("kubelet", "a", KUBERNETES_VERSION)]).contains("nothing to upgrade"));
-        let text = plan(&[part("kubelet", "a", KUBERNETES_VERSION), part("kubelet", "b", "v1.35.2")]);
+        assert!(plan(&[part("kubelet", "a", KUBERNETES_VERSION)], KUBERNETES_VERSION).contains("nothing to upgrade"));
+        let text = plan(&[part("kubelet", "a", KUBERNETES_VERSION), part("kubelet", "b", "v1.35.2")], KUBERNETES_VERSION);
         assert_eq!(
             text.lines().nth(1).map(|line| line.split_whitespace().collect::<Vec<_>>()),
             Some(vec!["kubelet", "b", "v1.35.2", KUBERNETES_VERSION])
@@ -218,10 +216,10 @@ mod tests {
 
     #[test]
     fn for_programs() {
-        let told = as_output(&[part("kubelet", "a", KUBERNETES_VERSION), part("kubelet", "b", "v1.35.2")]);
+        let told = as_output(&[part("kubelet", "a", KUBERNETES_VERSION), part("kubelet", "b", "v1.35.2")], KUBERNETES_VERSION);
         assert_eq!(told["availableUpgrades"][0]["components"].as_array().unwrap().len(), 1);
         assert_eq!(told["availableUpgrades"][0]["components"][0]["nodeName"], "b");
-        assert_eq!(as_output(&[])["availableUpgrades"], json!([]));
+        assert_eq!(as_output(&[], KUBERNETES_VERSION)["availableUpgrades"], json!([]));
     }
 
     #[test]
