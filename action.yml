@@ -8,6 +8,7 @@ inputs:
   cluster_name: {description: Name of the cluster, default: chart-testing}
   config: {description: Configuration file in kind's format}
   kubeconfig: {description: File to add the context to}
+  kubernetes_version: {description: "Kubernetes version, such as 1.35. An alternative to node_image"}
   node_image: {description: A kindest/node image. Only the Kubernetes version in its tag is used}
   wait: {description: Passed to `kind create cluster --wait`, default: 60s}
   verbosity: {description: Passed to `kind --verbosity`, default: "0"}
@@ -39,6 +40,7 @@ runs:
         INPUT_CLUSTER_NAME: ${{ inputs.cluster_name }}
         INPUT_CONFIG: ${{ inputs.config }}
         INPUT_KUBECONFIG: ${{ inputs.kubeconfig }}
+        INPUT_KUBERNETES_VERSION: ${{ inputs.kubernetes_version }}
         INPUT_NODE_IMAGE: ${{ inputs.node_image }}
         INPUT_WAIT: ${{ inputs.wait }}
         INPUT_VERBOSITY: ${{ inputs.verbosity }}

@@ -19,6 +19,10 @@ check_inputs() {
         variable=INPUT_${name^^}
         [ -z "${!variable}" ] || warn "input $name is ignored"
     done
+    if [ -n "$INPUT_KUBERNETES_VERSION" ]; then
+        [ -z "$INPUT_NODE_IMAGE" ] || fail "set only one of the inputs kubernetes_version and node_image"
+        INPUT_NODE_IMAGE=kindest/node:v${INPUT_KUBERNETES_VERSION#v}
+    fi
     [[ $INPUT_REGISTRY_NAME =~ ^[A-Za-z0-9][A-Za-z0-9.-]*$ ]] || fail "input registry_name must be a host name"
     [ "$INPUT_CLOUD_PROVIDER" != true ] || warn "LoadBalancer addresses are reachable only inside the cluster. From the runner, use extraPortMappings"
     as_root true || fail "real nodes need root, or sudo without a password"

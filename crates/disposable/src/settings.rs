@@ -8,9 +8,9 @@ use crate::error::Error;
 use crate::spec::Spec;
 
 /// These identify one node, or need the host.
-const MANAGED: &str = "node-name node-ip node-external-ip service container-runtime-endpoint";
+const MANAGED: &str = "node-name node-ip node-external-ip service container-runtime-endpoint watchdog-device";
 const SIMULATED: &str = "service-cidr pod-network-cidr service-dns-domain apiserver-cert-extra-sans kube-apiserver-arg \
-    kube-controller-manager-arg kube-scheduler-arg KubeSchedulerConfiguration node-label node-taint disable v wait";
+    kube-controller-manager-arg kube-scheduler-arg KubeSchedulerConfiguration node-label node-taint disable v wait kubernetes-version";
 
 pub fn is_in(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|known| known == name)
@@ -27,8 +27,11 @@ pub fn resolve_config(spec: &mut Spec) -> Result<Vec<String>> {
 
 pub fn load(spec: &Spec) -> Result<Values> {
     let in_file = || spec.config.as_deref().map(pki::files::read_required);
-    let Some(text) = spec.config_text.clone().map(Ok).or_else(in_file).transpose()? else { return Ok(Values::default()) };
-    let values = Sources { text, path: spec.config.clone(), ..Sources::default() }.values()?;
+    let text = spec.config_text.clone().map(Ok).or_else(in_file).transpose()?.unwrap_or_default();
+    let mut values = Sources { text, path: spec.config.clone(), ..Sources::default() }.values()?;
+    if let Some(release) = spec.kubernetes_version {
+        values.set(config::VERSION_KEY, release.to_string().into());
+    }
     let is_real = spec.kind.is_real();
     match values.0.keys().find(|key| !applies(key, is_real)) {
         Some(key) => Err(Error::Setting { key: key.clone(), kind: if is_real { "real" } else { "simulated" } }.into()),

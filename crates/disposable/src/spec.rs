@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use api::release::Release;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -26,6 +27,8 @@ pub struct Spec {
     pub api_address: Option<SocketAddr>,
     /// Resources of each hollow node, over the defaults.
     pub capacity: Vec<(String, String)>,
+    /// Overrides the configuration file.
+    pub kubernetes_version: Option<Release>,
     /// Replaces `oxikube-NAME`.
     pub context: Option<String>,
     /// Keep the files if the cluster fails to start.

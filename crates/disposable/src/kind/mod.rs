@@ -9,7 +9,9 @@ mod patches;
 #[cfg(test)]
 mod tests;
 mod translate;
+mod version;
 
 pub use self::config::is_config;
 pub use self::findings::Refusal;
-pub use self::translate::{ANY_VERSION_VARIABLE, DEFAULT_NAME, Request, Translation, context, translate};
+pub use self::translate::{DEFAULT_NAME, Request, Translation, context, translate};
+pub use self::version::ANY_VERSION_VARIABLE;

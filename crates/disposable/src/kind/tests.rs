@@ -153,11 +153,20 @@ fn fields_without_an_effect_warn() {
 
 #[test]
 fn another_version_never_passes_silently() {
-    for image in ["kindest/node:v1.35.1", "kindest/node:v1.360.0", "kindest/node:latest", "kindest/node@sha256:00", "localhost:5000/node"] {
+    for image in ["kindest/node:v1.33.1", "kindest/node:v1.360.0", "kindest/node:latest", "kindest/node@sha256:00", "localhost:5000/node"] {
         assert!(translate(Request { image, ..request() }).is_err(), "{image}");
         assert_eq!(translate(Request { image, any_version: true, ..request() }).unwrap().warnings.len(), 1, "{image}");
     }
     assert!(translate(Request { image: "localhost:5000/kindest/node:v1.36.1@sha256:00", ..request() }).is_ok());
+}
+
+#[test]
+fn the_image_selects_the_version() {
+    let version = |translation: Translation| crate::settings::load(&translation.spec).unwrap().release().map(String::from);
+    assert_eq!(version(translate(Request { image: "kindest/node:v1.34.3@sha256:00", ..request() }).unwrap()).unwrap(), "1.34");
+    assert_eq!(version(run("featureGates: {HPAGeneration: true}\nnodes: [{image: 'kindest/node:v1.37.0'}]").unwrap()).unwrap(), "1.37");
+    assert!(run("featureGates: {HPAGeneration: true}").is_err());
+    assert!(run("nodes: [{image: 'kindest/node:v1.35.0'}, {role: worker, image: 'kindest/node:v1.34.0'}]").is_err());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use api::features::Features;
-use kubelet::node::info::KUBELET_VERSION;
+use api::release::Release;
 use node_state::config::{Config, Values};
 use node_state::layout;
 use serde_json::{Value, json};
@@ -20,7 +20,6 @@ use crate::real_spec::{Mount, OnNodes, RealSpec};
 use crate::spec::{Kind, Spec};
 
 pub const DEFAULT_NAME: &str = "kind";
-pub const ANY_VERSION_VARIABLE: &str = "OXIKUBE_KIND_ANY_VERSION";
 /// kind has none of these, and scripts install their own.
 const ABSENT_ADDONS: [&str; 3] = ["metrics-server", "runtimes", "servicelb"];
 /// kubeadm's own limit for the control plane, which applies whatever `--wait` says.
@@ -33,7 +32,7 @@ pub struct Request<'a> {
     pub name: &'a str,
     pub image: &'a str,
     pub wait_seconds: u64,
-    /// Serve our Kubernetes version, with a warning, when an image asks for another.
+    /// Serve the default version, with a warning, when an image asks for an unsupported one.
     pub any_version: bool,
     /// For relative host paths.
     pub directory: &'a Path,
@@ -59,7 +58,10 @@ pub fn translate(request: Request<'_>) -> Result<Translation, Refusal> {
     let control_planes = cluster.nodes.iter().filter(|node| node.role == Role::ControlPlane).count() as u32;
     let real =
         RealSpec { control_planes, dns_search: cluster.networking.dns_search.clone(), standard_is_default: true, ..RealSpec::default() };
-    let mut translator = Translator { request, cluster: &cluster, name: &name, real, findings: Findings::default() };
+    let mut findings = Findings::default();
+    let kubernetes_version = super::version::of(request.image, &cluster.nodes, request.any_version, &mut findings);
+    let mut translator =
+        Translator { request, cluster: &cluster, name: &name, release: kubernetes_version.unwrap_or_default(), real, findings };
     translator.nodes();
     let Translator { mut real, mut findings, .. } = translator;
     if control_planes == 0 {
@@ -67,7 +69,8 @@ pub fn translate(request: Request<'_>) -> Result<Translation, Refusal> {
     }
     containerd::translate(&cluster, &mut real, &mut findings);
     let (api_address, nodes) = (networking::api_address(&cluster.networking, &mut findings), cluster.nodes.len() as u32);
-    let spec = Spec { nodes, kind: Kind::Real(Box::new(real)), api_address, context: Some(context(&name)), ..Spec::default() };
+    let spec =
+        Spec { nodes, kind: Kind::Real(Box::new(real)), api_address, kubernetes_version, context: Some(context(&name)), ..Spec::default() };
     Ok(Translation { name, spec, warnings: findings.finish()? })
 }
 
@@ -75,6 +78,7 @@ struct Translator<'a> {
     request: Request<'a>,
     cluster: &'a Cluster,
     name: &'a Name,
+    release: Release,
     real: RealSpec,
     findings: Findings,
 }
@@ -104,7 +108,6 @@ impl Translator<'_> {
                 shared[KUBELET] = documents[KUBELET].clone();
             }
             self.node_settings(&field, node, &name, &documents, own);
-            self.image(&field, node);
             for (index, port) in node.extra_port_mappings.iter().enumerate() {
                 let field = format!("{field}.extraPortMappings[{index}]");
                 self.real.ports.extend(networking::port(&field, port, &cluster.networking, &name, &mut self.findings));
@@ -121,21 +124,24 @@ impl Translator<'_> {
         values.set("disable", json!(ABSENT_ADDONS));
         values.set("wait", json!(self.request.wait_seconds.max(MIN_WAIT_SECONDS)));
         networking::settings(&cluster.networking, &mut values, findings);
+        let apiserver =
+            |args: &[String]| parse(KEY, args, "").map(|options| apiserver::Options { emulated_version: self.release, ..options });
         let is_valid = |(gate, is_on): (&String, &bool)| {
-            findings.check(&format!("featureGates.{gate}"), Features::parse(&[format!("{gate}={is_on}")]))
+            findings.check(&format!("featureGates.{gate}"), Features::parse(self.release, &[format!("{gate}={is_on}")]))
         };
         let has_valid_gates = cluster.feature_gates.iter().filter_map(is_valid).count() == cluster.feature_gates.len();
         // The API server's gates apply to the whole control plane.
         let own = [map_flag("feature-gates", &cluster.feature_gates), map_flag("runtime-config", &cluster.runtime_config)];
         let own: Vec<String> = own.into_iter().flatten().collect();
-        if let Some(Ok(options)) = (has_valid_gates && !own.is_empty()).then(|| parse::<apiserver::Options>(KEY, &own, "")) {
+        if let Some(Ok(options)) = (has_valid_gates && !own.is_empty()).then(|| apiserver(&own)) {
             findings.check("runtimeConfig", options.check());
         }
         kubeadm::add_flags(&mut values, KEY, own);
         kubeadm::cluster(documents, &mut values, findings);
         let config = findings.check("kubeadmConfigPatches: ClusterConfiguration.networking", Config::from_values(&values));
-        if let Some(Ok(options)) = config.map(|config| parse::<apiserver::Options>(KEY, &config.kube_apiserver_arg, "")) {
+        if let Some(Ok(options)) = config.map(|config| apiserver(&config.kube_apiserver_arg)) {
             options.idle().iter().for_each(|name| findings.warn(name, "has no effect on oxikube's API server"));
+            options.features().warnings().iter().for_each(|warning| findings.warn("featureGates", warning));
         }
         self.real.settings.push(OnNodes { value: values, node: None });
     }
@@ -152,27 +158,6 @@ impl Translator<'_> {
             node.labels.iter().filter_map(|(key, value)| self.findings.check(&format!("{field}.labels"), format!("{key}={value}").parse()));
         self.real.labels.extend(labels.chain(patched).map(|value| OnNodes { value, node: Some(name.to_owned()) }));
         self.real.settings.push(OnNodes { value: values, node: Some(name.to_owned()) });
-    }
-
-    /// An image only selects the version. A test matrix must not pass for a version that it did not run on.
-    fn image(&mut self, field: &str, node: &Node) {
-        let (field, image) = match (self.request.image, node.image.as_str()) {
-            ("", "") => return,
-            ("", image) => (format!("{field}.image"), image),
-            (image, _) => ("--image".to_owned(), image),
-        };
-        let tagged = image.split('@').next().unwrap_or_default();
-        let (repository, tag) = tagged.rsplit_once(':').unwrap_or((tagged, ""));
-        let minor = |version: &str| version.trim_start_matches('v').split(['.', '-', '+']).take(2).collect::<Vec<_>>().join(".");
-        if minor(tag) != minor(KUBELET_VERSION) && !self.request.any_version {
-            let advice = format!("Use that version, or set {ANY_VERSION_VARIABLE}=1 to get it for any image");
-            self.findings.refuse(
-                &field,
-                format!("{tagged} is not Kubernetes {}, the only version that oxikube serves. {advice}", minor(KUBELET_VERSION)),
-            );
-        } else if KUBELET_VERSION.split(['+', '-']).next() != Some(tag) || !repository.ends_with("kindest/node") {
-            self.findings.warn("image", format!("the cluster runs Kubernetes {KUBELET_VERSION}, not {tagged}"));
-        }
     }
 
     fn mount(&mut self, field: &str, mount: &config::Mount, node: &str) {

@@ -89,6 +89,10 @@ fn configure(node: &Node, plan: &Plan<'_>, join: &Values) -> Result<()> {
     values.set("backup-interval", json!("0s"));
     values.set("apiserver-cert-extra-sans", json!([plan.api_address.ip()]));
     values.merge(&plan.values);
+    if values.0.contains_key("fast-failover") {
+        // It would reset the host.
+        values.set("watchdog-device", json!("none"));
+    }
     values.0.retain(|key, _| applies(key));
     Config::from_values(&values)?.referenced_files().iter().try_for_each(|file| copy_into(node, file))?;
     on_node(&plan.spec.settings, &node.short_name).for_each(|settings| values.merge(settings));

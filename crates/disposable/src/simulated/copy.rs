@@ -43,7 +43,8 @@ fn extract(backup: &Backup, layout: &Layout, progress: &Progress) -> Result<Cont
     progress.say(format!("Reading the backup ({})", backup::human_bytes(file.metadata()?.len())));
     let contents = backup::read(&mut file, None, &identities, Some(&staging), &mut log)?;
     progress.say(format!("Loading the state of {:.0}", contents.manifest.created));
-    let keep = |key: &[u8]| !key.starts_with(b"/registry/masterleases/");
+    // A copy may be given another version, to rehearse an upgrade.
+    let keep = |key: &[u8]| !key.starts_with(b"/registry/masterleases/") && key != steps::cluster_version::KEY.as_bytes();
     backup::datastore::restore(&SnapshotFile::open(&staging.snapshot())?, &layout.store(), &keep, &mut log)?;
     std::fs::remove_dir_all(&staging.datastore.path).at(&staging.datastore.path)?;
     Ok(contents)
@@ -54,6 +55,7 @@ fn import_settings(contents: &Contents, layout: &Layout, progress: &Progress) ->
     let saved = |path: &std::path::Path| contents.files.text(path).with_context(|| format!("it lacks {}", path.display()));
     let sources: Sources = serde_json::from_str(saved(&origin.settings_file())?)?;
     let (mut values, ignored) = select(&sources.values()?);
+    values.set(node_state::config::VERSION_KEY, json!(sources.config()?.kubernetes_version));
     if !ignored.is_empty() {
         progress.say(format!("Note: the copy does not use these settings of the original: {}", ignored.join(", ").escape_debug()));
     }

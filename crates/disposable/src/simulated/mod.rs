@@ -84,7 +84,10 @@ fn install(cluster: &Cluster, mut values: Values) -> Result<Installation> {
     values.set("node-ip", json!("127.0.0.1,::1"));
     // These need a real node.
     values.set("disable", json!(["coredns", "metrics-server", "runtimes", "servicelb"]));
-    let sources = Sources { text: settings::to_yaml(&values)?, ..Sources::default() };
+    let release = values.release().unwrap_or_default();
+    values.unset(node_state::config::VERSION_KEY);
+    let mut sources = Sources { text: settings::to_yaml(&values)?, ..Sources::default() };
+    sources.record_release(release);
     let identity = Identity::new(Role::ControlPlane, Datastore::Standalone, cluster.name.to_string());
     let node = Installation { layout: cluster.layout(), identity, config: sources.config()?, sources };
     ensure!(
@@ -121,7 +124,15 @@ async fn start_nodes(server: &ApiServer, admin: &Client, node: &Installation, co
     let (node_labels, register_with_taints) = (node.config.node_label.clone(), node.config.node_taint.clone());
     let defaults = components::parse("hollow", &["nodes=1".into()], "")?;
     hollow::adopt(
-        hollow::Options { nodes: count, name_prefix, node_labels, register_with_taints, capacity: spec.capacity.clone(), ..defaults },
+        hollow::Options {
+            nodes: count,
+            name_prefix,
+            node_labels,
+            register_with_taints,
+            capacity: spec.capacity.clone(),
+            emulated_version: node.release(),
+            ..defaults
+        },
         &existing,
         admin.clone(),
         tasks,

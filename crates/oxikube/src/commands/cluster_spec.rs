@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use api::release::Release;
 use disposable::{Backup, Kind, Label, Mount, OnNodes, PortMapping, RealSpec, Spec, kind};
 
 use super::absolute;
@@ -18,6 +19,9 @@ pub struct Options {
     /// Number of control planes; high availability needs 3
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9), conflicts_with_all = ["simulated", "from"])]
     control_planes: u32,
+    /// Kubernetes version; `oxikube version` lists the default and the supported ones
+    #[arg(long, value_name = "VERSION")]
+    kubernetes_version: Option<Release>,
     /// Run a control plane with hollow nodes: no containers, and no root
     #[arg(long)]
     simulated: bool,
@@ -117,12 +121,14 @@ impl Options {
             capacity: self.capacity,
             config: self.config,
             api_address: self.api_address,
+            kubernetes_version: self.kubernetes_version,
             ..Spec::default()
         };
         if let Some(text) = spec.config_text.as_deref().filter(|text| kind::is_config(text)) {
             let is_plain = matches!(spec.kind, Kind::Real(_)) && self.nodes.is_none() && self.control_planes == 1;
             ensure!(is_plain, "kind's configuration file cannot be used with --nodes, --control-planes, --simulated or --from");
-            let translated = translate(Some(text), name, "", Duration::ZERO)?.spec;
+            let image = self.kubernetes_version.map(|release| format!("kindest/node:{}", release.git_version())).unwrap_or_default();
+            let translated = translate(Some(text), name, &image, Duration::ZERO)?.spec;
             spec = Spec { context: None, api_address: self.api_address.or(translated.api_address), ..translated };
         } else {
             disposable::resolve_config(&mut spec)?.iter().for_each(|warning| eprintln!("Warning: {warning}"));

@@ -91,7 +91,7 @@ struct CreateOptions {
     /// kind's configuration file; - is the standard input
     #[arg(long, value_name = "FILE")]
     config: Option<String>,
-    /// Node image; its tag must name the Kubernetes version that oxikube serves
+    /// Node image; its tag selects the Kubernetes version
     #[arg(long)]
     image: Option<String>,
     /// Keep the files and logs if the cluster fails to start

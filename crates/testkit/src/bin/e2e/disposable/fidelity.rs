@@ -113,10 +113,19 @@ fn run_without_kubectl(user: &User<'_>) -> Result<()> {
 
 fn envtest(user: &User<'_>) -> Result<()> {
     let assets = user.home.join("bin/k8s/oxikube");
-    for (version, warns) in [("1.36.x!", false), (">=1.30", false), ("latest", false), ("1.31.0", true), ("<1.36", true)] {
+    for (version, warns) in [("1.36.x!", false), (">=1.30", false), ("latest", false), ("1.31.0", true), ("<1.34", true)] {
         let result = user.oxikube(&format!("envtest use {version} --bin-dir bin -p path")).output()?;
         ensure!(result.stdout == assets.as_os_str().as_encoded_bytes() && result.stderr.is_empty() != warns, "{version}: {result:?}");
     }
+    let older = output(&mut user.oxikube("envtest use 1.34.x --bin-dir bin -p path"))?;
+    let too_new = output(
+        user.host
+            .command(format!("{older}/kube-apiserver"))
+            .arg("--feature-gates=HPAGeneration=true")
+            .arg("--data-dir")
+            .arg(user.home.join("unused")),
+    );
+    testkit::host::fails_with(too_new, "newer than Kubernetes 1.34")?;
     let script = r#"ln -s "$0" "$HOME/setup-envtest"; eval "$("$HOME/setup-envtest" use -p env)"; cd "${KUBEBUILDER_ASSETS:?}"
         ./etcd --version; ./kube-apiserver --help; ./kubectl version --client"#;
     let mut shell = user.host.command("sh");
