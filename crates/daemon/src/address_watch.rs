@@ -8,7 +8,7 @@ use anyhow::Result;
 use base::address::outward;
 use host::{LinuxNet, Net};
 
-use node_state::{Installation, notes};
+use node_state::Installation;
 
 use crate::supervisor::{Exit, Supervisor};
 
@@ -28,7 +28,7 @@ pub fn follow(node: &Installation, supervisor: &Supervisor) -> Result<()> {
 
 async fn watch(node: Arc<Installation>, current: &[IpAddr], net: Arc<LinuxNet>, supervisor: Supervisor) {
     let has_default_route = || outward(current[0].is_ipv6()).is_some();
-    let (had_default_route, mut previous, mut is_reported) = (has_default_route(), None, false);
+    let (had_default_route, mut previous) = (has_default_route(), None);
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Ok(present) = net.addresses() else { continue };
@@ -39,14 +39,6 @@ async fn watch(node: Arc<Installation>, current: &[IpAddr], net: Arc<LinuxNet>, 
         // Seen twice, because DHCP clients configure addresses and routes in several steps.
         let is_stable = std::mem::replace(&mut previous, detected.clone()) == detected;
         let Some(new) = detected.filter(|new| is_stable && new != current) else { continue };
-        let change = format!("the node's address changed from {current:?} to {new:?}");
-        if !node.is_etcd_member() || new[0] == current[0] {
-            supervisor.exit(Exit::Restart(change));
-        } else if !std::mem::replace(&mut is_reported, true) {
-            notes::tell(
-                &node.layout,
-                &format!("{change}, but etcd knows it by the old one. Restore that, or remove this node and join it again"),
-            );
-        }
+        supervisor.exit(Exit::Restart(format!("the node's address changed from {current:?} to {new:?}")));
     }
 }

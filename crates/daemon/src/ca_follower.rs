@@ -69,7 +69,8 @@ impl Follower {
                 return std::future::pending().await;
             }
         }
-        if !self.node.is_control_plane() && self.has_outdated_certificate()? {
+        // A witness has no Node, and is asked directly.
+        if self.node.is_witness() || (!self.node.is_control_plane() && self.has_outdated_certificate()?) {
             return Ok(());
         }
         let (nodes, loaded) = (Api::<Node>::all(self.client.clone()), fingerprint(&self.loaded)?);

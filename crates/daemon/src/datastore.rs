@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use crate::metrics;
 use crate::supervisor::{Exit, Supervisor};
 
-pub const COMPONENT: &str = "datastore";
+pub const COMPONENT: &str = node_state::report::DATASTORE;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 /// A datastore whose writer has died may never finish closing.
@@ -65,6 +65,7 @@ impl Datastore {
         steps::backups::automatic::record_binary(&node.layout);
         metrics::serve_datastore(member.unwrap_or(local).into(), metrics_urls.as_deref(), supervisor, &tasks).await?;
         tasks.spawn_critical("datastore health", report_health(engine.clone(), supervisor.clone()));
+        tasks.spawn("etcd peer URL", crate::ha::address::announce(node.clone(), engine.clone(), supervisor.clone()));
         Ok(Self { engine, tasks, server })
     }
 

@@ -13,10 +13,14 @@ use steps::objects::apply;
 /// Applies the objects.
 pub async fn ensure(client: &Client, node: &Installation, ca_pem: &str) -> Result<()> {
     let readers = [public_reader(), node_reader("kubeadm:nodes-kubeadm-config", "kubeadm-config")].concat();
-    let maps = vec![cluster_info(&node.endpoint()?, ca_pem)?, config_map("kube-system", "kubeadm-config", Settings::encode(node)?)];
+    let maps = vec![cluster_info(&node.endpoint()?, ca_pem)?, settings(node)?];
     let objects = [maps, readers, rights_of_tokens(), serving_approver()].concat();
     // Beside one another: they share the store's syncs.
     futures::future::try_join_all(objects.into_iter().map(|object| apply(client, object))).await.map(drop)
+}
+
+pub fn settings(node: &Installation) -> Result<Value> {
+    Ok(config_map("kube-system", "kubeadm-config", Settings::encode(node)?))
 }
 
 /// Nodes themselves get no roles beyond kubeadm's: see `apiserver::node_isolation`.

@@ -5,6 +5,7 @@
 pub mod access;
 pub mod addons;
 mod address_watch;
+mod agent;
 mod ca_follower;
 mod certificate_renewal;
 mod clock_watch;

@@ -34,6 +34,7 @@ pub struct Endpoint<'a> {
     pub address: SocketAddr,
     pub certificate: CertificateFiles,
     pub client: Client,
+    pub diagnostics: serve::Diagnostics,
 }
 
 /// The metrics of the component's current run, if it runs on this node.
@@ -59,20 +60,20 @@ impl Source {
         });
     }
 
-    fn encode(&self, component: &str, page: Page) -> Result<String, std::fmt::Error> {
+    fn encode(&self, component: &str, page: Page, out: &mut serve::Exposition) -> std::fmt::Result {
         const GAUGE: &str = "leader_election_master_status";
         let current = self.0.lock().clone();
-        let (is_leader, own) = (u8::from(current.is_some()), current.map(|metrics| metrics(page)).transpose()?.unwrap_or_default());
-        if page != Page::Component {
-            return Ok(own);
+        if page == Page::Component {
+            let is_leader = u8::from(current.is_some()).into();
+            out.add_text(&Family::single(GAUGE, Kind::GAUGE, "1 on the leader, 0 on standby.", &[("name", component)], is_leader))?;
         }
-        Ok(Family::single(GAUGE, Kind::GAUGE, "1 on the leader, 0 on standby.", &[("name", component)], is_leader.into()) + &own)
+        current.map_or(Ok(()), |metrics| metrics(page, out))
     }
 }
 
 impl Endpoint<'_> {
     pub async fn start(self, node: &Installation, supervisor: &Supervisor) -> Result<(Source, Option<Target>)> {
-        let (Self { component: kind, name, args, mut address, mut certificate, client }, source) = (self, Source::default());
+        let (Self { component: kind, name, args, mut address, mut certificate, client, diagnostics }, source) = (self, Source::default());
         if address.port() == 0 {
             return Ok((source, None));
         }
@@ -85,11 +86,11 @@ impl Endpoint<'_> {
         let (served, reporter) = (source.clone(), supervisor.clone());
         let report = supervisor.report();
         // The endpoint outlives a crashed component, so the scrape must fail for an alert to fire.
-        let metrics: Metrics = Arc::new(move |page| {
+        let metrics: Metrics = Arc::new(move |page, out| {
             let has_failed = report.borrow().components.iter().any(|own| own.name == component && matches!(own.state, State::Failed));
-            if has_failed { Err(std::fmt::Error) } else { served.encode(component, page) }
+            if has_failed { Err(std::fmt::Error) } else { served.encode(component, page, out) }
         });
-        let server = serve::Secure { metrics, client, certificate };
+        let server = serve::Secure { metrics, client, certificate, diagnostics };
         let target = Target::new(kind, address, is_explicit, Listener::Tls(Arc::new(server.clone())));
         let start = move |tasks: Tasks| {
             let (server, serving) = (server.clone(), tasks.clone());

@@ -8,6 +8,9 @@ use crate::layout::{self, Layout};
 /// The version of the data directory's layout. Format 1 has no `identity.json` (`installation::legacy`).
 pub const FORMAT: u32 = 2;
 
+/// Ends the name of a witness's etcd member. A witness has no Node, so the member list is the only record of it.
+pub const WITNESS_SUFFIX: &str = "@witness";
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
@@ -24,6 +27,12 @@ pub struct Identity {
     pub member_id: Option<String>,
     /// `None` on the node that created the cluster.
     pub joined: Option<Joined>,
+    /// A control plane that runs only its etcd member.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
+    /// The cluster's URL, once the member that created the cluster has left that address. Every API server's certificate has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +67,18 @@ pub struct Joined {
 
 impl Identity {
     pub fn new(role: Role, datastore: Datastore, node_name: String) -> Self {
-        Self { format: FORMAT, role, node_name, cluster_id: None, datastore, initialized: false, member_id: None, joined: None }
+        Self {
+            format: FORMAT,
+            role,
+            node_name,
+            cluster_id: None,
+            datastore,
+            initialized: false,
+            member_id: None,
+            joined: None,
+            witness: false,
+            endpoint: None,
+        }
     }
 
     pub fn read(layout: &Layout) -> Result<Option<Self>> {

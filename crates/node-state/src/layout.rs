@@ -183,6 +183,11 @@ impl Layout {
         self.run.join("oxikube.fault")
     }
 
+    /// Exists while the node has promised to fence itself.
+    pub fn fencing_marker(&self) -> PathBuf {
+        self.run.join("oxikube.fencing")
+    }
+
     pub fn containerd_socket(&self) -> PathBuf {
         self.run.join("containerd.sock")
     }
@@ -290,6 +295,16 @@ impl Layout {
     /// The version of this program that the cluster ran with before.
     pub fn former_program(&self) -> PathBuf {
         self.data.join("former/oxikube")
+    }
+
+    /// A binary that `oxikube upgrade` has sent, and that is not installed yet.
+    pub fn staged_binary(&self) -> PathBuf {
+        self.data.join("former/staged/oxikube")
+    }
+
+    /// Why the last `oxikube upgrade` failed on this node.
+    pub fn upgrade_failure_file(&self) -> PathBuf {
+        self.run.join("oxikube.upgrade")
     }
 
     /// The folders behind persistent volumes of class `local-path`.

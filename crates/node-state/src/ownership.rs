@@ -17,7 +17,7 @@ const IN_DATA: &str = "kubelet containerd cni volumes store etcd former containe
 const OF_BACKUPS: &str =
     "replaced restore.tmp restoring recovery.tar.gz binary.json backups.json backups.lock addons.applied etcd-port.foreign";
 const IN_RUN: &str = "containerd.sock containerd.sock.ttrpc containerd.pid oxikube.pid oxikube.sock oxikube.failure \
-    oxikube.applied oxikube.fallback oxikube.fault oxikube.take-over";
+    oxikube.applied oxikube.fallback oxikube.fault oxikube.fencing oxikube.take-over oxikube.upgrade";
 /// Further ones in the folder of the sockets. The machine's own containerd has the same in `/run`.
 const OF_RUNTIME: &str = "containerd runc";
 const ROTATED_LOGS: &str = "oxikube.log.1 oxikube.log.2 oxikube.log.3 containerd.log.1 containerd.log.2 containerd.log.3 \

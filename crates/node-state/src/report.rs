@@ -13,6 +13,8 @@ use tokio::net::UnixStream;
 use crate::layout::Layout;
 
 pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// The name of the datastore as a component, and as a publisher of checks.
+pub const DATASTORE: &str = "datastore";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,6 +40,17 @@ pub struct Member {
     pub client_urls: Vec<String>,
     pub is_leader: bool,
     pub is_learner: bool,
+}
+
+impl Member {
+    /// The node's name, if this member is a witness.
+    pub fn witness(&self) -> Option<&str> {
+        self.name.strip_suffix(crate::identity::WITNESS_SUFFIX)
+    }
+
+    pub fn address(&self) -> Option<std::net::IpAddr> {
+        Some(client::servers::authority(self.client_urls.first()?)?.parse::<std::net::SocketAddr>().ok()?.ip())
+    }
 }
 
 /// The progress of startup.
@@ -92,6 +105,15 @@ impl Report {
         };
         let report = tokio::time::timeout(TIMEOUT, read).await.map_err(anyhow::Error::from).flatten();
         report.with_context(|| format!("the daemon does not respond on {}", layout.report_socket().display()))
+    }
+
+    /// Why the node is not healthy.
+    pub fn problem(&self) -> Option<String> {
+        if let Readiness::Waiting { reason, .. } = &self.readiness {
+            return Some(reason.clone());
+        }
+        let datastore = self.checks.get(DATASTORE).into_iter().flatten().find(|check| check.status == Health::Failed);
+        self.components.iter().find_map(ComponentStatus::problem).or_else(|| datastore.map(|check| check.message.clone()))
     }
 
     /// What a restart would apply, given the current `inputs`.

@@ -20,3 +20,4 @@ pub mod stop;
 pub mod support_bundle;
 pub mod take_over;
 pub mod token;
+pub mod upgrade;

@@ -1,5 +1,6 @@
 //! Reads the facts about the host that `plan` decides on. Changes nothing.
 
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -9,12 +10,11 @@ use node_state::{Installation, identity, ownership};
 use steps::fingerprints::inputs;
 use steps::{binary, credentials};
 
-use crate::plan::{Contents, Host, Process};
+use crate::plan::{Contents, Host, PeerAddress, Process};
 
 /// `desired`: the existing node with its new configuration.
 pub async fn host(layout: &Layout, desired: Option<&Installation>) -> Result<Host> {
     let pki = |name: &str| layout.pki().join(name).exists();
-    let has_moved = |node: &Installation| node.is_etcd_member() && credentials::has_moved(node, "etcd/peer").unwrap_or(false);
     Ok(Host {
         layout: layout.clone(),
         hostname: identity::hostname(),
@@ -27,7 +27,7 @@ pub async fn host(layout: &Layout, desired: Option<&Installation>) -> Result<Hos
         has_bootstrap_token: layout.bootstrap_conf().exists(),
         credentials_expired: credentials::kubelet_certificate_expired(layout, base::clock::now()),
         standing: Default::default(),
-        peer_address_changed: desired.is_some_and(has_moved),
+        peer_address: desired.map_or(PeerAddress::Unchanged, peer_address),
         restore_interrupted: layout.restore_marker().exists(),
         removal_interrupted: layout.removal_marker().exists(),
         neighbor: steps::neighbors::other_run_directory_user(layout),
@@ -38,6 +38,33 @@ pub async fn host(layout: &Layout, desired: Option<&Installation>) -> Result<Hos
         serves_snapshots: steps::backups::automatic::is_online(layout),
         process: process(layout, desired).await,
     })
+}
+
+fn peer_address(node: &Installation) -> PeerAddress {
+    if !node.is_etcd_member() || !credentials::has_moved(node, "etcd/peer").unwrap_or(false) {
+        return PeerAddress::Unchanged;
+    }
+    let certificate = pki::files::read_required(&node.layout.pki().join("etcd/peer.crt")).and_then(|pem| pki::Certificate::from_pem(&pem));
+    let previous = certificate.ok().and_then(|certificate| certificate.ip_addresses.into_iter().find(|ip| !ip.is_loopback()));
+    let is_same_host = node_state::epoch::Record::read(node).is_ok_and(|record| record.host.is_some() && !record.is_from_other_host());
+    let has_left = |previous: IpAddr| {
+        UdpSocket::bind((previous, 0)).is_ok() || steps::epoch::running(node, &[(previous, node.config.etcd_client_port).into()]).is_empty()
+    };
+    match previous.filter(|previous| is_same_host && has_left(*previous)) {
+        Some(previous) => other_source(node, previous).map_or(PeerAddress::Moved(previous), PeerAddress::OtherSource),
+        None => PeerAddress::Doubtful,
+    }
+}
+
+/// The source address of this host's route to another member, if that is not the node's. Connecting a UDP socket sends nothing.
+fn other_source(node: &Installation, previous: IpAddr) -> Option<IpAddr> {
+    let own = node.address().ok()?;
+    let source = |member: SocketAddr| {
+        let socket = UdpSocket::bind(if member.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }).ok()?;
+        socket.connect(member).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
+    };
+    let others = steps::epoch::last_known(node).control_planes.into_iter().filter(|member| ![own, previous].contains(&member.ip()));
+    others.filter_map(source).find(|source| *source != own)
 }
 
 /// `marks`: entries of which a datastore has at least one. The datastore checks its own integrity when it opens.

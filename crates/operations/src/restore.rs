@@ -28,6 +28,7 @@ fn extract(input: &Input, target: &Target, staging: &Staging) -> Result<Cluster>
             let node = staging.existing.as_ref().filter(|node| node.is_control_plane());
             let Some((node, snapshot)) = node.zip(SnapshotFile::open(&input.location).ok()) else { return Err(error) };
             say!("This is an etcd snapshot: the node keeps its certificates and configuration.");
+            let node = &node.with_release(steps::cluster_version::of_snapshot(&snapshot)?);
             return cluster(&Manifest::new(node.name(), &node.layout.config, &node.layout.data), save::files(node)?, snapshot);
         }
         contents => contents?,

@@ -25,8 +25,12 @@ pub async fn run(layout: &Layout, dry_run: bool) -> Result<()> {
     if !previous.exists() {
         bail!("cannot roll back: no previous binary at {}. One is saved when `oxikube up` upgrades a running node", previous.display());
     }
-    let capabilities = capabilities::of(&previous).context("cannot roll back")?;
+    let version = capabilities::of(&previous).context("cannot roll back")?;
+    let capabilities = version.capabilities.clone();
     check(&node, &capabilities)?;
+    // A node whose daemon is down must still be able to roll back.
+    let has_witness = steps::agent::members(&node).await.is_ok_and(|members| members.iter().any(|member| member.witness().is_some()));
+    version.check(&node, has_witness).context("cannot roll back to the previous binary")?;
     for (number, step) in (1..).zip(plan(&capabilities, encryption::is_in_use(&node))?) {
         match step {
             _ if dry_run => say!("{number}. {step}"),

@@ -77,13 +77,17 @@ pub async fn run(layout: &Layout, options: &Options) -> Result<()> {
     Ok(())
 }
 
-async fn participants(client: &Client, options: &Options) -> Result<Vec<Participant>> {
+async fn participants(layout: &Layout, client: &Client, options: &Options) -> Result<Vec<Participant>> {
     let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await.context("listing nodes")?;
     let mut nodes: Vec<Participant> = nodes.iter().map(Participant::of).collect();
     for name in &options.skipped {
         ensure!(nodes.iter().any(|node| node.name == *name && !node.is_control_plane), "--skip-node {name}: there is no such worker");
     }
     nodes.retain(|node| !options.skipped.contains(&node.name));
+    for witness in steps::agent::witnesses(&Installation::require(layout)?).await? {
+        let bundle = witness.info().await.ok().filter(|info| info.problem.is_none()).map(|info| info.ca_bundle);
+        nodes.push(Participant { name: witness.name, is_control_plane: true, is_reachable: bundle.is_some(), bundle, rotates_key: true });
+    }
     Ok(nodes)
 }
 
@@ -104,7 +108,7 @@ async fn connect(layout: &Layout) -> Result<Client> {
 
 async fn begin(layout: &Layout, options: &Options) -> Result<()> {
     let client = connect(layout).await?;
-    let (maps, mut nodes) = (config_maps(&client), participants(&client, options).await?);
+    let (maps, mut nodes) = (config_maps(&client), participants(layout, &client, options).await?);
     let stored = maps.get_opt(NAME).await?;
     if let Some(rotation) = stored.as_ref().map(Rotation::decode).transpose()?.filter(|rotation| rotation.phase != Phase::Complete) {
         ensure!(
@@ -117,7 +121,7 @@ async fn begin(layout: &Layout, options: &Options) -> Result<()> {
     let successors = Successors::generate(layout, base::clock::now())?;
     if nodes.iter().any(|node| node.bundle.is_none()) {
         tokio::time::sleep(REPORT_DELAY).await;
-        nodes = participants(&client, options).await?;
+        nodes = participants(layout, &client, options).await?;
     }
     let current = fingerprint(&pki::files::read_required(&layout.pki().join("ca.crt"))?)?;
     let obstacles: Vec<String> = nodes.iter().filter_map(|node| node.obstacle(&current)).collect();
@@ -178,7 +182,7 @@ async fn step(layout: &Layout, options: &Options) -> Result<Progress> {
         Phase::Complete => return Ok(Progress::Complete(rotation.key_change)),
     };
     let wanted = fingerprint(&rotation.cluster_ca()?.bundle(rotation.phase))?;
-    let nodes = participants(&client, options).await?;
+    let nodes = participants(layout, &client, options).await?;
     match plan::next(rotation.phase, &rotation.turn, &wanted, &nodes) {
         Next::WaitFor(mut names) => {
             let more = names.split_off(names.len().min(5)).len();

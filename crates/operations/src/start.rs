@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use api::release::Release;
 use daemon::run;
 use node_state::Installation;
 use node_state::config::{self, Changes, Config, Scope, Sources};
@@ -14,7 +15,7 @@ use steps::preflight::{self, Mode};
 use steps::unit::{self, STOP_TIMEOUT};
 use steps::{binary, etcd_config, progress, say};
 
-use crate::plan::{self, Intent, Step};
+use crate::plan::{self, Intent, Refusal, Step};
 use crate::{fallback, observe};
 
 pub struct Request {
@@ -91,11 +92,15 @@ fn resolve(request: &Request, layout: &Layout, existing: Option<&Installation>, 
 
 async fn plan_and_apply(request: &Request, layout: &Layout, origin: Origin) -> Result<Outcome> {
     let existing = Installation::load(layout)?;
-    let (before, sources) = resolve(request, layout, existing.as_ref(), origin)?;
+    let (before, mut sources) = resolve(request, layout, existing.as_ref(), origin)?;
+    let wanted = request.changes.set.release().or(sources.file_values()?.release()).filter(|_| origin == Origin::Files);
+    let kubernetes_version = release(request, layout, existing.as_ref(), wanted)?;
+    sources.record_release(kubernetes_version);
     let mut values = sources.values()?;
     values.merge(&request.changes.set);
     // Unlike the stored configuration, this one has the join credentials of the command line.
-    let config = Config::from_values(&values)?;
+    let mut config = Config { kubernetes_version, ..Config::from_values(&values)? };
+    config.control_plane |= config.witness;
     base::logging::init(config.verbosity.into());
     let desired = existing.as_ref().map(|node| node.with_sources(sources.clone())).transpose()?;
     let mut host = observe::host(layout, desired.as_ref()).await?;
@@ -118,6 +123,9 @@ async fn plan_and_apply(request: &Request, layout: &Layout, origin: Origin) -> R
     }
     let running = existing.as_ref().filter(|_| host.process.is_some());
     let found = check(&mut node, &plan.steps, running, request.mode).await?;
+    if let Some(wanted) = wanted.filter(|wanted| found.is_some() && existing.is_none() && *wanted != node.release()) {
+        return Err(Refusal::OtherVersion { current: node.release(), wanted }.into());
+    }
     if origin == Origin::Files {
         check_edits(&node, request.mode)?;
     }
@@ -142,6 +150,21 @@ async fn plan_and_apply(request: &Request, layout: &Layout, origin: Origin) -> R
     Ok(Outcome { node, steps: plan.steps })
 }
 
+/// The Kubernetes version to start with. A join, and the datastore, may still override it.
+fn release(request: &Request, layout: &Layout, existing: Option<&Installation>, wanted: Option<Release>) -> Result<Release> {
+    let Some(node) = existing.filter(|node| node.identity.initialized || node.identity.joined.is_some()) else {
+        let has_data = [layout.store(), layout.etcd()].iter().any(|path| !node_state::ownership::entries(path).is_empty());
+        return Ok(wanted.or(existing.map(Installation::release)).unwrap_or(if has_data { Release::UNRECORDED } else { Release::DEFAULT }));
+    };
+    if let Some(wanted) = wanted.filter(|wanted| *wanted != node.release()) {
+        // A file, a unit or a join script may still name the version from before an upgrade, and must keep working.
+        let is_leftover = request.is_join || request.mode == Mode::Foreground || node.sources.file_values()?.release() == Some(wanted);
+        ensure!(is_leftover, Refusal::OtherVersion { current: node.release(), wanted });
+        say!("Warning: ignoring kubernetes-version {wanted}: the cluster runs {}. Update or remove the setting.", node.release());
+    }
+    Ok(node.release())
+}
+
 fn intent(request: &Request, config: &Config, has_joined: bool) -> Result<Intent> {
     // A join command in the file has done its work once the node has joined, and its token will have expired.
     let is_used = has_joined && !request.changes.set.0.keys().any(|key| config::scope(key) == Some(Scope::Join));
@@ -160,7 +183,7 @@ fn intent(request: &Request, config: &Config, has_joined: bool) -> Result<Intent
 /// Reports every problem at once, before anything is changed. Returns the cluster that a new node joins.
 async fn check(node: &mut Installation, steps: &[Step], running: Option<&Installation>, mode: Mode) -> Result<Option<discovery::Found>> {
     let (mut problems, mut found) = (Vec::new(), None);
-    if let Some(Step::JoinWorker(url) | Step::JoinControlPlane(url)) = steps.first() {
+    if let Some(Step::JoinWorker(url) | Step::JoinControlPlane(url) | Step::JoinWitness(url)) = steps.first() {
         match join::prepare(node, url).await {
             Ok(cluster) => found = Some(cluster),
             Err(errors) => problems = errors,
@@ -177,7 +200,7 @@ async fn apply(step: &Step, node: &mut Installation, request: &Config, found: Op
     match step {
         Step::CreateCluster => Ok(node.layout.claim()?),
         Step::JoinWorker(_) => worker::join(node, found()?),
-        Step::JoinControlPlane(_) => control_plane::join(node, request, found()?).await,
+        Step::JoinControlPlane(_) | Step::JoinWitness(_) => control_plane::join(node, request, found()?).await,
         Step::Relocate(url) => worker::relocate(node, request, url).await,
         Step::RenewCredentials(url) => worker::renew_credentials(node, request, url).await,
         Step::BackUp => steps::backups::automatic::before_upgrade(node),

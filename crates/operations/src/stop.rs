@@ -82,6 +82,7 @@ async fn observe(request: &Request, layout: &Layout, node: Option<&Installation>
         is_kubeadm: node.is_none() && layout.data == Path::new(layout::DATA) && kubeadm::has_node(),
         can_drain: request.mode != StopMode::Force && kubeadm::daemon::running(&layout.pid_file(), "oxikube").is_some(),
         owns_config,
+        is_witness: node.is_some_and(Installation::is_witness),
     })
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::core::v1::ConfigMap;
+use api::release::Release;
 use client::{Api, Client};
 use kube::api::{Patch, PatchParams};
 use kubeadm::joining::cluster_info;
@@ -19,6 +20,14 @@ pub const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Uploads the encrypted CAs, and returns the flags that turn a join command into one for a control plane.
 pub async fn control_plane_flags(node: &Installation) -> Result<String> {
+    member_flags(node, "--control-plane").await
+}
+
+pub async fn witness_flags(node: &Installation) -> Result<String> {
+    member_flags(node, "--witness").await
+}
+
+async fn member_flags(node: &Installation, role: &str) -> Result<String> {
     ensure!(node.layout.pki().join("ca.key").exists(), "the CA's private key is not on this node");
     ha_request::check(node)?;
     credentials::ensure_shared(node)?;
@@ -30,11 +39,14 @@ pub async fn control_plane_flags(node: &Installation) -> Result<String> {
     let key = kubeadm::share(&client, &node.layout.pki()).await?;
     // Releases that would join without the cluster's encryption settings reject this flag.
     let id = node.identity.cluster_id.as_ref().map(|id| format!("--cluster-id {id} ")).unwrap_or_default();
-    Ok(format!("{id}--control-plane --certificate-key {key}"))
+    // Likewise for those that would serve another version, and drop the fields that it lacks.
+    let version = if node.release() == Release::UNRECORDED { String::new() } else { format!("--kubernetes-version {} ", node.release()) };
+    Ok(format!("{id}{version}{role} --certificate-key {key}"))
 }
 
 pub async fn join_command(node: &Installation, lifetime: Duration) -> Result<String> {
     ensure!(node.is_control_plane(), "this node is a worker. Run `oxikube token` on a control plane");
+    ensure!(!node.is_witness(), "this node is a witness. Run `oxikube token` on a control plane");
     let client = probe::connect(&node.kubeconfig()).await?;
     let token = Token::random();
     let description = "Created by oxikube for joining nodes.".into();

@@ -13,7 +13,6 @@ use base::Tasks;
 use clap::Subcommand;
 use client::{Client, LeaderElector, LeaderOptions, Recorder};
 use daemon::failover::Behind;
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use steps::say;
 
 use crate::signals;
@@ -82,6 +81,10 @@ pub fn spread_name(mut arguments: Vec<OsString>) -> Vec<OsString> {
         arguments.splice(..1, ["oxikube".into(), "kind".into()]);
     }
     if let Some(name) = name.filter(|name| NAMES.contains(&name.as_str())) {
+        if name == "kube-apiserver" && !arguments.iter().any(|argument| argument.to_string_lossy().starts_with("--emulated-version")) {
+            let release = crate::commands::envtest::release_of(arguments[0].as_ref());
+            arguments.splice(1..1, release.map(|release| format!("--emulated-version={release}").into()));
+        }
         arguments.insert(1, name.into());
     }
     if arguments.get(1).is_some_and(|name| name == "coredns") {
@@ -292,7 +295,8 @@ async fn scheduler(options: scheduler::Options, tasks: &Tasks) -> Result<()> {
         let waiting = Tasks::new();
         if options.secure_port != 0 {
             let server = serve::Secure {
-                metrics: Arc::new(|_| Ok(String::new())),
+                metrics: Arc::new(|_, _| Ok(())),
+                diagnostics: options.diagnostics(),
                 client: client.clone(),
                 certificate: options.certificate.clone(),
             };
@@ -340,10 +344,11 @@ async fn kubelet(options: kubelet::Options, tasks: &Tasks) -> Result<()> {
 async fn hollow(options: HollowOptions, tasks: &Tasks) -> Result<()> {
     let from_environment = || std::env::var_os("KUBECONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
     let path = options.kubeconfig.or_else(from_environment).unwrap_or_else(|| "/etc/kubernetes/admin.conf".into());
-    let client = client::from_config(configured(&path, options.server, "--server").await?, "oxikube-hollow", None)?;
+    let config = configured(&path, options.server, "--server").await?;
+    let client = client::from_config(config.clone(), "oxikube-hollow", None)?;
     client.apiserver_version().await.context("the API server does not respond")?;
     let (count, prefix) = (options.nodes.nodes, options.nodes.name_prefix.clone());
-    kubelet::hollow::start(options.nodes, client, tasks)?;
+    kubelet::hollow::start_remote(options.nodes, config, client, tasks)?;
     say!("{count} nodes are simulated for as long as this runs: kubectl get nodes --selector {}={prefix}", kubelet::hollow::LABEL);
     Ok(())
 }
@@ -377,8 +382,7 @@ async fn kube_proxy(options: &proxy::Options, tasks: &Tasks) -> Result<bool> {
 
 /// What a kubeconfig file says, with another server if `flag` named one.
 async fn configured(path: &Path, server: Option<String>, flag: &str) -> Result<kube::Config> {
-    let file = Kubeconfig::read_from(path).with_context(|| format!("reading {}", path.display()))?;
-    let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+    let mut config = client::config(path).await?;
     if let Some(server) = server {
         config.cluster_url = server.parse().with_context(|| format!("{flag} {server}"))?;
     }

@@ -45,6 +45,10 @@ enum Command {
     /// Manage the cluster's certificates
     #[command(subcommand)]
     Certificate(commands::certificate::Command),
+    /// Upgrade the whole cluster to another binary, or change its Kubernetes version
+    Upgrade(commands::upgrade::Options),
+    #[command(hide = true)]
+    UpgradeNode(commands::upgrade::NodeOptions),
     /// Return to the binary that ran before the last upgrade
     Rollback(commands::Planned),
     /// Stop this node and its pods, and clean up the host
@@ -168,6 +172,8 @@ async fn run(command: Command, umask: rustix::fs::Mode) -> Result<()> {
         Command::Kind(options) => commands::kind::run(*options).await,
         Command::Certificate(command) => commands::certificate::run(command).await,
         Command::Token(options) => commands::token::run(options).await,
+        Command::Upgrade(options) => commands::upgrade::run(options).await,
+        Command::UpgradeNode(options) => commands::upgrade::run_on_node(options).await,
         Command::Rollback(options) => operations::rollback::run(&options.directories.layout(), options.dry_run).await,
         Command::Down(options) => commands::down::run(options).await,
         Command::Status(options) => commands::status::run(options).await,

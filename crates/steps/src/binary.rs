@@ -1,12 +1,16 @@
 //! The installed and the previous binary, for upgrades and rollbacks. Both versions read and write the same state, and pods keep running throughout.
 
 use std::io::Read;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use node_state::layout::Layout;
 use rustix::process::Pid;
+use sha2::{Digest, Sha256};
+
+/// This process's binary, also after its file has been replaced.
+pub const OWN: &str = "/proc/self/exe";
 
 /// What the kernel puts behind the name of a program whose file was replaced.
 const REPLACED: &str = " (deleted)";
@@ -21,7 +25,7 @@ pub fn keep_own_binary(layout: &Layout) {
     if !is_replaced("self") {
         return;
     }
-    let (own, kept) = (Path::new("/proc/self/exe"), layout.former_program());
+    let (own, kept) = (Path::new(OWN), layout.former_program());
     // Whoever changes over has done it before the stop.
     if is_same(own, &kept).unwrap_or(false) {
         return;
@@ -55,11 +59,13 @@ fn is_same(one: &Path, other: &Path) -> std::io::Result<bool> {
 }
 
 /// Whole or not at all.
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub fn copy(from: &Path, to: &Path) -> Result<()> {
     let next = to.with_extension("next");
     let folder = to.parent().context("a file in a folder")?;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).with_context(|| format!("making {}", folder.display()))?;
-    std::fs::copy(from, &next).with_context(|| format!("copying {} to {}", from.display(), next.display()))?;
+    std::fs::copy(from, &next)
+        .inspect_err(|_| drop(std::fs::remove_file(&next)))
+        .with_context(|| format!("copying {} to {}", from.display(), next.display()))?;
     std::fs::set_permissions(&next, std::fs::Permissions::from_mode(0o755))
         .with_context(|| format!("making {} executable", next.display()))?;
     // Else a loss of power could leave an empty file where the program was.
@@ -78,7 +84,33 @@ fn binary_of(pid: Pid) -> PathBuf {
 }
 
 pub fn runs_other_binary(pid: Pid) -> bool {
-    is_replaced(&pid.as_raw_nonzero().to_string()) || is_same(&binary_of(pid), Path::new("/proc/self/exe")).is_ok_and(|same| !same)
+    is_replaced(&pid.as_raw_nonzero().to_string()) || is_same(&binary_of(pid), Path::new(OWN)).is_ok_and(|same| !same)
+}
+
+pub fn runs(pid: Pid, binary: &Path) -> bool {
+    is_same(&binary_of(pid), binary).unwrap_or(false)
+}
+
+/// In hexadecimal. Blocks.
+pub fn sha256(mut file: impl Read) -> std::io::Result<String> {
+    let (mut hasher, mut buffer) = (Sha256::new(), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hex::encode(hasher.finalize())),
+            length => hasher.update(&buffer[..length]),
+        }
+    }
+}
+
+/// From the ELF header, in Kubernetes' spelling. `None` for any other file.
+pub fn architecture(file: &std::fs::File) -> Option<&'static str> {
+    let mut header = [0; 20];
+    file.read_exact_at(&mut header, 0).ok()?;
+    match header {
+        [0x7f, b'E', b'L', b'F', 2, 1, .., 0x3e, 0] => Some("amd64"),
+        [0x7f, b'E', b'L', b'F', 2, 1, .., 0xb7, 0] => Some("arm64"),
+        _ => None,
+    }
 }
 
 pub fn keep_running_binary(layout: &Layout) -> Result<()> {

@@ -28,6 +28,7 @@ pub fn host(layout: &Layout, owns_network: bool) -> Result<()> {
                 note("pod network", Err(error.into()));
             }
             note("service rules", proxy::cleanup(&net).map_err(Into::into));
+            note("virtual IPs", vip::cleanup(&net).map_err(Into::into));
             note("network policies", policy::cleanup(&net, &layout.cni_state()).map_err(Into::into));
         }
         Err(error) => note("network", Err(error.into())),

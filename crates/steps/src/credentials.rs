@@ -13,13 +13,13 @@ const MAX_HISTORY: usize = 16;
 pub fn names(node: &Installation) -> Result<ClusterNames> {
     let addresses = node.addresses()?;
     let mut extra_names = node.config.apiserver_cert_extra_sans.clone();
-    extra_names.extend(node.config.external_ips()?.iter().map(ToString::to_string));
+    extra_names.extend(node.config.external_ips()?.iter().chain(&node.config.api_vip).map(ToString::to_string));
     // Nodes know the cluster by this name, whichever API server answers.
-    let endpoint = node.identity.joined.as_ref().and_then(|joined| joined.endpoint.parse::<http::Uri>().ok());
+    let endpoint = node.recorded_endpoint().and_then(|url| url.parse::<http::Uri>().ok());
     extra_names.extend(endpoint.and_then(|uri| Some(uri.host()?.trim_matches(['[', ']']).to_owned())));
     Ok(ClusterNames {
         cluster: "kubernetes".into(),
-        server: node.own_url()?,
+        server: node.api_url()?,
         node_name: node.name().to_owned(),
         dns_domain: node.config.service_dns_domain.clone(),
         service_ip: node.networking().service_addresses(1)?[0],

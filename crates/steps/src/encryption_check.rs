@@ -1,55 +1,42 @@
 //! Checks changed encryption settings against the stored objects and against the other control planes, before they are used.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use apiserver::{Inspector, Stored};
+use apiserver::Stored;
 use node_state::Installation;
 use node_state::config::Sources;
-use node_state::installation::encryption::{is_in_use, key_file, provider_config};
+use node_state::installation::encryption::provider_config;
 use serde_json::Value;
-use store::{KeyRange, Kv, KvError, RangeRequest};
+use store::{Kv, KvError};
 
 use crate::components;
 
-const PAGE: usize = 200;
-
 /// Fails if the settings of `node` cannot decrypt an object in `kv`. Objects under a KMS plugin are checked when the API server starts.
 pub async fn can_read(node: &Installation, kv: &dyn Kv) -> Result<()> {
-    let mut options = components::apiserver(node)?;
-    if !options.require_decryptable {
+    if !components::apiserver(node)?.require_decryptable {
         return Ok(());
     }
-    if is_in_use(node) {
-        options.encryption_provider_config = Some(key_file(&node.layout));
-    }
-    let tasks = base::Tasks::new();
-    let _stop = tasks.token().drop_guard();
-    let inspector = Inspector::new(&options, Arc::new(store::Engine::in_memory(store::EngineOptions::default(), &tasks)))?;
-    let (mut range, mut sampled) = (KeyRange::prefix("/"), BTreeSet::new());
-    loop {
-        let page = kv.range(RangeRequest { limit: PAGE, serializable: true, ..RangeRequest::new(range.clone()) }).await?;
-        for object in &page.kvs {
-            // One unencrypted object stands for its siblings: they all need the identity provider.
-            let parent = &object.key[..object.key.iter().rposition(|byte| *byte == b'/').unwrap_or_default()];
-            if (object.value.starts_with(b"k8s:enc:") || sampled.insert(parent.to_vec()))
-                && let Stored::Undecodable(cause) = inspector.inspect(&object.key, &object.value)
-                && cause.contains("encrypted")
-            {
-                bail!("the new encryption settings cannot read the stored object {}: {cause}", object.key.escape_ascii());
-            }
+    let mut sampled = BTreeSet::new();
+    crate::stored_objects::for_each(node, kv, |inspector, object| {
+        // One unencrypted object stands for its siblings: they all need the identity provider.
+        let parent = &object.key[..object.key.iter().rposition(|byte| *byte == b'/').unwrap_or_default()];
+        if (object.value.starts_with(b"k8s:enc:") || sampled.insert(parent.to_vec()))
+            && let Stored::Undecodable(cause) = inspector.inspect(&object.key, &object.value)
+            && cause.contains("encrypted")
+        {
+            bail!("the new encryption settings cannot read the stored object {}: {cause}", object.key.escape_ascii());
         }
-        let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
-        range.key = [&last.key[..], b"\0"].concat().into();
-    }
+        Ok(())
+    })
+    .await
 }
 
 /// [`can_read`] through the running daemon. If that does not serve its datastore, the API server's own check at startup remains.
 pub async fn can_read_running(node: &Installation) -> Result<()> {
     let tasks = base::Tasks::new();
     let _stop = tasks.token().drop_guard();
-    let kv = etcd::EtcdKv::connect(&[format!("unix://{}", node.layout.datastore_socket().display())], None, &tasks)?;
+    let kv = crate::etcd_config::connect_local(&node.layout, &tasks)?;
     can_read(node, &kv).await.or_else(|error| if error.is::<KvError>() { Ok(()) } else { Err(error) })
 }
 

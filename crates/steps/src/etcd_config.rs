@@ -25,7 +25,7 @@ pub fn etcd_options(node: &Installation) -> Result<etcd::Options> {
     const MANAGED: &str = "advertise-client-urls cert-file client-cert-auth config-file data-dir discovery discovery- force-new-cluster \
         initial-advertise-peer-urls initial-cluster initial-cluster- key-file listen-client-urls listen-peer-urls name peer-cert-file \
         peer-client-cert-auth peer-key-file peer-trusted-ca-file trusted-ca-file wal-dir";
-    let (config, address, name) = (&node.config, node.address()?, node.name().to_owned());
+    let (config, address, name) = (&node.config, node.address()?, node.member_name());
     let pki = |name: &str| Some(node.layout.pki().join("etcd").join(name));
     let (client, peer) = (url(address, config.etcd_client_port), url(address, config.etcd_peer_port));
     let joined = node.identity.joined.as_ref().filter(|joined| !joined.members.is_empty());
@@ -60,6 +60,11 @@ pub fn connect_members(layout: &Layout, urls: &[String], tasks: &Tasks) -> Resul
     let file = |name: &str| layout.pki().join("etcd").join(name);
     let (cert_file, key_file) = (Some(file("healthcheck-client.crt")), Some(file("healthcheck-client.key")));
     Ok(etcd::EtcdKv::connect(urls, Some(&etcd::EtcdTls { ca_file: file("ca.crt"), cert_file, key_file }), tasks)?)
+}
+
+/// A client of the running daemon's datastore.
+pub fn connect_local(layout: &Layout, tasks: &Tasks) -> Result<etcd::EtcdKv> {
+    Ok(etcd::EtcdKv::connect(&[format!("unix://{}", layout.datastore_socket().display())], None, tasks)?)
 }
 
 /// Clients for `--etcd-servers-overrides`.

@@ -8,11 +8,13 @@ macro_rules! say {
     ($($text:tt)*) => { $crate::print_line(&format!($($text)*)) };
 }
 
+pub mod agent;
 pub mod backups;
 pub mod binary;
 pub mod ca_rotation;
 pub mod cleanup;
 pub mod cluster_settings;
+pub mod cluster_version;
 pub mod components;
 pub mod credentials;
 pub mod drain;
@@ -31,6 +33,7 @@ pub mod kubeconfigs;
 pub mod labels;
 pub mod managed_runtime;
 pub mod neighbors;
+mod network_settings;
 pub mod objects;
 pub mod permissions;
 pub mod preflight;
@@ -42,6 +45,7 @@ pub mod shared_dashboard;
 pub mod shortcut;
 pub mod standard_paths;
 pub mod stop_pods;
+pub mod stored_objects;
 pub mod teardown;
 pub mod unit;
 

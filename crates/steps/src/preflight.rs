@@ -33,23 +33,17 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
     let mut results = vec![
         clock(now),
         name_is_valid(node.name()),
-        programs(node).and_then(|()| packet_filter()),
-        cgroups().map(drop),
         no_other_cluster(&layout.data, kubeadm::has_node()),
-        same_network(node),
         space(&layout.data),
         writable(&layout.settings_file()),
         node.addresses().and_then(|addresses| settings(node, &addresses)),
     ];
     results.extend((node.config.service && mode != Mode::Foreground).then(unit::check));
-    results.push(match &node.config.container_runtime_endpoint {
-        Some(endpoint) => runtime_answers(endpoint).await,
-        None => run_is_free(layout),
-    });
-    // The daemon itself falls back to the last configuration that worked.
-    results.extend((mode != Mode::Foreground).then(|| crate::managed_runtime::check(node)));
-    // At boot, resolv.conf may appear later.
-    results.extend((mode != Mode::Foreground).then(|| crate::host_files::check(node)));
+    if node.is_witness() {
+        results.push(witness_settings(node));
+    } else {
+        results.extend(for_pods(node, mode).await);
+    }
     results.extend(ports_free(node, running));
     if node.is_control_plane() {
         results.extend([authority_is_valid(layout, now), ranges(&node.config)]);
@@ -62,6 +56,29 @@ pub async fn check(node: &Installation, running: Option<&Installation>, mode: Mo
         }
     }
     results.into_iter().filter_map(Result::err).collect()
+}
+
+async fn for_pods(node: &Installation, mode: Mode) -> Vec<Result<()>> {
+    let mut results = vec![programs(node).and_then(|()| packet_filter()), cgroups().map(drop), same_network(node)];
+    results.push(match &node.config.container_runtime_endpoint {
+        Some(endpoint) => runtime_answers(endpoint).await,
+        None => run_is_free(&node.layout),
+    });
+    // The daemon itself falls back to the last configuration that worked.
+    results.extend((mode != Mode::Foreground).then(|| crate::managed_runtime::check(node)));
+    // At boot, resolv.conf may appear later.
+    results.extend((mode != Mode::Foreground).then(|| crate::host_files::check(node)));
+    results.extend((mode != Mode::Foreground).then(|| crate::network_settings::check_host(node)));
+    results
+}
+
+fn witness_settings(node: &Installation) -> Result<()> {
+    const ACTING: &[&str] =
+        &["node-name", "node-ip", "service", "v", "remote-upgrade", "etcd-arg", "http-proxy", "https-proxy", "no-proxy"];
+    let mut own = node.config.changed_from(&Config::from_values(&node.sources.inherited)?);
+    own.retain(|key| !ACTING.contains(&key.as_str()) && !key.starts_with("backup-") && config::scope(key) != Some(Scope::Cluster));
+    ensure!(own.is_empty(), "these settings do not apply to a witness: {}", own.join(", "));
+    Ok(())
 }
 
 /// The checks that do not depend on what a restore stops or replaces. `staged`: the restored node, on a copy of its files. `layout`: its real one.
@@ -95,6 +112,7 @@ pub fn settings(node: &Installation, addresses: &[std::net::IpAddr]) -> Result<(
     components::kubelet(node, addresses)?.resolve().context("the kubelet's configuration")?;
     components::kube_proxy(node, addresses)?;
     node.config.trash_limits()?;
+    crate::network_settings::validate(&node.config)?;
     if node.is_control_plane() {
         components::apiserver(node)?;
         crate::backups::validate(&node.config)?;
@@ -116,6 +134,9 @@ pub fn etcd_ports(config: &Config) -> [(u16, &'static str); 2] {
 /// The ports without which the node cannot start, with their flags.
 fn ports(node: &Installation) -> Vec<(u16, &'static str)> {
     let config = &node.config;
+    if node.is_witness() {
+        return etcd_ports(config).into();
+    }
     let mut ports = vec![(config.kubelet_port, "--kubelet-port")];
     ports.extend(node.is_control_plane().then_some((config.apiserver_bind_port, "--apiserver-bind-port")));
     if node.is_etcd_member() {

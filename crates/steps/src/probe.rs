@@ -103,6 +103,9 @@ fn query(name: &str, is_v6: bool) -> Vec<u8> {
 
 /// Nothing that depends on software which the operator has yet to install is awaited.
 pub fn stages(node: &Installation) -> Vec<Stage> {
+    if node.is_witness() {
+        return vec![Stage::ApiServer];
+    }
     let has_dns = node.config.has(Addon::Coredns) && node.config.has(Addon::KubeProxy);
     let stages = [(Stage::ApiServer, true), (Stage::NodeReady, !node.config.has_external_cni()), (Stage::Dns, has_dns)];
     stages.into_iter().filter_map(|(stage, is_awaited)| is_awaited.then_some(stage)).collect()
@@ -111,7 +114,7 @@ pub fn stages(node: &Installation) -> Vec<Stage> {
 /// Whether the API server responds, and has no Node of this name.
 pub async fn is_unregistered(node: &Installation) -> bool {
     let get = async { anyhow::Ok(Api::<Node>::all(connect(&node.kubeconfig()).await?).get_opt(node.name()).await?) };
-    matches!(tokio::time::timeout(PATIENCE, get).await, Ok(Ok(None)))
+    !node.is_witness() && matches!(tokio::time::timeout(PATIENCE, get).await, Ok(Ok(None)))
 }
 
 /// Probes one stage of a node that has been running for a while.

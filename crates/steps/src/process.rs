@@ -25,7 +25,7 @@ pub fn spawn_self(arguments: impl Iterator<Item = OsString>, layout: &Layout) ->
     if let Err(error) = leave_session() {
         say!("Warning: the node stays in this login session and may be killed at logout; use --service to avoid that. Cause: {error}");
     }
-    let mut command = Command::new(std::env::current_exe().context("locating the oxikube binary")?);
+    let mut command = Command::new(crate::binary::installed_binary()?);
     command.arg0("oxikube").args(arguments).arg("--foreground");
     spawn_detached(&mut command, log(layout), None)
 }

@@ -56,7 +56,7 @@ pub async fn start(node: &Installation) -> Result<(), Failure> {
 pub async fn follow(mut process: Process, node: &Installation) -> Result<(), Failure> {
     let started = base::clock::monotonic();
     for stage in probe::stages(node) {
-        show(&format!("{:.<24}", stage.title()));
+        show(&format!("{:.<24}", if node.is_witness() { "etcd member" } else { stage.title() }));
         loop {
             let reason = match Report::fetch(&node.layout).await.map(|report| report.readiness) {
                 Ok(Readiness::Waiting { stage: current, reason }) if current <= stage => reason,

@@ -14,8 +14,10 @@ use serde_json::json;
 const FOLLOWS_KEYS: &str = "oxikube.io/follows-encryption-keys";
 pub fn configure(options: &mut apiserver::Options, node: &Installation) -> Result<()> {
     options.managed_keys_file = Some(key_file(&node.layout));
-    // With this gate the operator is about to delete the objects of a lost key.
-    options.require_decryptable = providers_changed(node)? && !options.has_feature("AllowUnsafeMalformedObjectDeletion");
+    // An operator who names this gate is about to delete the objects of a lost key. Its default, which is on from 1.37, says nothing.
+    let gate = api::features::Gate::AllowUnsafeMalformedObjectDeletion;
+    let is_requested = options.feature_gates.iter().any(|setting| setting.contains(gate.name())) && options.features().has(gate);
+    options.require_decryptable = providers_changed(node)? && !is_requested;
     Ok(())
 }
 

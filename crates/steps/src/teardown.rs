@@ -13,10 +13,19 @@ use crate::{cleanup, external_cni, external_runtime, shortcut, standard_paths};
 
 /// `node` is `None` if its first start failed early, or its data directory is gone.
 pub async fn stop_node(layout: &Layout, node: Option<&Installation>, mode: StopMode) -> Result<()> {
+    if node.is_some_and(Installation::is_witness) {
+        step("cluster process", unit::stop(layout, STOP_TIMEOUT).await?);
+        return unit::remove(layout);
+    }
     let socket = node.map_or_else(|| layout.containerd_socket(), Installation::runtime_socket);
     let shutdown = PodShutdown::new(&socket, &layout.kubelet(), mode);
     step("cluster process", shutdown.before(unit::stop(layout, STOP_TIMEOUT)).await?);
     unit::remove(layout)?;
+    if layout.fencing_marker().exists() {
+        // They may have been replaced, so they must not run even for their grace period.
+        let freezer = failover::fencing::Freezer::new(&layout.cgroup_root(), layout.kubelet());
+        freezer.release(&Default::default()).context("killing the pods that fencing has suspended")?;
+    }
     let own_runtime = node.is_none_or(Installation::has_managed_runtime);
     standard_paths::bypass_cni_addons(layout).await;
     end_pods(layout, node, own_runtime, &shutdown).await?;

@@ -38,7 +38,7 @@ pub fn are_needed(node: &Installation) -> bool {
 /// only that, in kinds that only the plugin understands, so their cluster starts with the pods off.
 async fn node_selector(admin: &Client, follows_other_pods: bool) -> Result<Option<Value>> {
     if let Some(set) = Api::<DaemonSet>::namespaced(admin.clone(), NAMESPACE).get_opt(NAME).await? {
-        return Ok(set.spec.and_then(|spec| spec.template.spec?.node_selector).map(|selector| json!(selector)));
+        return Ok(set.spec.template.spec.and_then(|spec| spec.node_selector).map(|selector| json!(selector)));
     }
     let workloads = ListParams::default().fields("spec.hostNetwork=false,status.phase!=Pending").limit(1);
     let is_safe = follows_other_pods || Api::<Pod>::all(admin.clone()).list(&workloads).await?.items.is_empty();

@@ -37,3 +37,23 @@ pub async fn stop_pods_if_fenced(node: &Installation) {
         PodShutdown::new(&node.runtime_socket(), &node.layout.kubelet(), StopMode::Graceful(POD_TIMEOUT)).stop_remaining().await;
     }
 }
+
+/// False for a restored cluster that has not replaced its original.
+pub fn is_active(node: &Installation) -> bool {
+    steps::epoch::last_known(node).state == node_state::epoch::State::Active
+}
+
+pub fn restart_when_active(node: &Installation, supervisor: &Supervisor) {
+    let (node, handle) = (node.clone(), supervisor.clone());
+    supervisor.keep("take-over", move || {
+        let (node, supervisor) = (node.clone(), handle.clone());
+        async move {
+            loop {
+                tokio::time::sleep(Duration::from_secs(2)).await;
+                if is_active(&node) {
+                    supervisor.exit(Exit::Restart("the cluster has taken over from its original".into()));
+                }
+            }
+        }
+    });
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::core::v1::Node;
 use client::{Api, Client, ResourceExt};
+use node_state::identity::WITNESS_SUFFIX;
 use store::{Engine, Member, Role};
 use tokio::time::Instant;
 
@@ -20,10 +21,10 @@ struct MembershipReconciler {
 }
 
 impl MembershipReconciler {
-    /// The other members that are gone for good.
+    /// The other members that are gone for good. A witness never has a Node.
     fn gone(&mut self, others: &[Member], nodes: &BTreeSet<String>, now: Instant) -> Vec<u64> {
         let mut gone = Vec::new();
-        for member in others {
+        for member in others.iter().filter(|member| member.is_learner || !member.name.ends_with(WITNESS_SUFFIX)) {
             if nodes.contains(&member.name) {
                 self.had_node.insert(member.id);
                 self.without_since.remove(&member.id);
@@ -91,5 +92,15 @@ mod tests {
         assert_eq!(look(&[], 5), [2]);
         assert!(look(&["b"], 599).is_empty());
         assert_eq!(look(&["b"], 601), [3]);
+    }
+
+    #[test]
+    fn a_witness_stays_unless_its_join_was_abandoned() {
+        let witness =
+            |id, is_learner| Member { id, name: format!("w{WITNESS_SUFFIX}"), peer_urls: Vec::new(), client_urls: Vec::new(), is_learner };
+        let (members, mut reconciler, now) =
+            ([witness(1, false), witness(2, true)], MembershipReconciler::default(), base::clock::monotonic());
+        reconciler.gone(&members, &BTreeSet::new(), now);
+        assert_eq!(reconciler.gone(&members, &BTreeSet::new(), now + 2 * BEGINNING), [2]);
     }
 }

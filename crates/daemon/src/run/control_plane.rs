@@ -17,6 +17,7 @@ use node_state::report::Stage;
 use node_state::{Installation, notes};
 use parking_lot::Mutex;
 use serde_json::json;
+use steps::cluster_version::{self, Versions};
 use steps::shared_dashboard::certificate;
 use steps::{cluster_settings, components, credentials, etcd_config, fingerprints};
 
@@ -36,6 +37,7 @@ struct ControlPlane {
     supervisor: Supervisor,
     server: ApiServer,
     admin: Client,
+    versions: Versions,
     /// Pod and node caches that components share where there is no leader election. They keep event handlers forever, so only a component's
     /// first run gets them.
     caches: Option<Common>,
@@ -43,7 +45,7 @@ struct ControlPlane {
 
 /// Returns the administrator's client. The opened datastore is left in `slot`, also after an error, for the caller to close.
 pub async fn start(node: &mut Installation, supervisor: &Supervisor, slot: &mut Option<Datastore>) -> Result<Client> {
-    if credentials::has_moved(node, "apiserver")? {
+    if !node.is_etcd_member() && credentials::has_moved(node, "apiserver")? {
         let text =
             format!("This node's address is now {}. To reconnect workers, run the command from `oxikube token` on them.", node.address()?);
         notes::tell(&node.layout, &text);
@@ -68,16 +70,25 @@ pub async fn start(node: &mut Installation, supervisor: &Supervisor, slot: &mut 
     Ok(plane.admin)
 }
 
-async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datastore: &Datastore, epoch: Guard) -> Result<ControlPlane> {
+/// Waits for quorum, and adopts the cluster's epoch, version and settings.
+pub(super) async fn catch_up(node: &mut Installation, supervisor: &Supervisor, datastore: &Datastore, epoch: &Guard) -> Result<Versions> {
     epoch.load(&datastore.engine, datastore.ready(supervisor)).await?;
     supervisor.waiting(Stage::ApiServer, "the control plane is starting");
     let is_lost = node.identity.cluster_id.is_some() && datastore.engine.key_count() == 0;
     ensure!(!is_lost, "the datastore is empty, but this node belongs to an existing cluster. Run `oxikube backup restore`");
+    let versions = cluster_version::adopt(node, &datastore.engine).await?;
     if node.is_etcd_member() {
         cluster_settings::Published::read(&datastore.engine, &node.layout).await?.catch_up(node, &datastore.engine).await?;
+        // The cluster's settings may have turned it on.
+        supervisor.failover().start_fencing(node, supervisor)?;
         credentials::ensure(node)?;
         supervisor.update(|report| report.inputs = fingerprints::inputs(node));
     }
+    Ok(versions)
+}
+
+async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datastore: &Datastore, epoch: Guard) -> Result<ControlPlane> {
+    let versions = catch_up(node, supervisor, datastore, &epoch).await?;
     let (tasks, options) = (supervisor.essential("kube-apiserver"), components::apiserver(node)?);
     let others = etcd_config::override_stores(&options, &tasks)?;
     let server = ApiServer::over(apiserver::Options { node_gate: Some(epoch.gate.clone()), ..options }, datastore.kv(), others)?;
@@ -87,7 +98,7 @@ async fn start_apiserver(node: &mut Installation, supervisor: &Supervisor, datas
     epoch.serve(node, &datastore.engine, &admin).await?;
     steps::secrets_encryption::start(node, &server, &admin).await?;
     let caches = (!node.is_etcd_member()).then(|| Common::start(client(&server, "kube-controller-manager"), tasks));
-    Ok(ControlPlane { node: Arc::new(node.clone()), supervisor: supervisor.clone(), server, admin, caches })
+    Ok(ControlPlane { node: Arc::new(node.clone()), supervisor: supervisor.clone(), server, admin, versions, caches })
 }
 
 /// Runs before any controller or kubelet acts on the datastore's contents.
@@ -99,6 +110,10 @@ async fn pin_identity(node: &mut Installation, admin: &Client, datastore: &Datas
         *pinned == found,
         "the datastore holds cluster {found}, but this node belongs to cluster {pinned}. Put the right datastore back, or run `oxikube backup restore`"
     );
+    record_datastore(node, datastore)
+}
+
+pub(super) fn record_datastore(node: &mut Installation, datastore: &Datastore) -> Result<()> {
     node.identity.initialized = true;
     node.identity.member_id = datastore.engine.raft_status().map(|status| format!("{:x}", status.member_id));
     node.save_state()
@@ -116,7 +131,9 @@ fn ca_pem(node: &Installation) -> Result<String> {
 impl ControlPlane {
     fn election(&self, client: &Client, options: impl FnOnce(&str) -> LeaderOptions) -> Option<Election> {
         let identity = format!("{}_{:032x}", self.node.name(), rand::random::<u128>());
-        self.node.is_etcd_member().then(|| Election { client: client.clone(), observer: self.admin.clone(), options: options(&identity) })
+        let options = options(&identity);
+        let short = self.supervisor.failover().short_lease(&self.node, &options);
+        self.node.is_etcd_member().then(|| Election { client: client.clone(), observer: self.admin.clone(), options, short })
     }
 
     async fn start_controllers(&self) -> Result<Option<Target>> {
@@ -138,10 +155,12 @@ impl ControlPlane {
             address: (options.bind_address, options.secure_port).into(),
             certificate: options.certificate.clone(),
             client: root.clone(),
+            diagnostics: options.diagnostics(),
         };
         let (metrics, target) = endpoint.start(&self.node, &self.supervisor).await?;
         // As with --use-service-account-credentials, each controller has only its own permissions.
-        let clients = Clients::per_controller(root, move |account| access::account(&server, NAME, account));
+        let guard = Election::guard(election.as_ref());
+        let clients = Clients::per_controller(guard(root), move |account| guard(access::account(&server, NAME, account)));
         let (node, caches) = (self.node.clone(), Mutex::new(self.caches.clone()));
         let build = move || {
             let mut registry = prometheus_client::registry::Registry::default();
@@ -171,8 +190,10 @@ impl ControlPlane {
             address: (options.0.bind_address, options.0.secure_port).into(),
             certificate: options.0.certificate.clone(),
             client: client.clone(),
+            diagnostics: options.0.diagnostics(),
         };
         let (metrics, target) = endpoint.start(&self.node, &self.supervisor).await?;
+        let client = Election::guard(election.as_ref())(client);
         let build = move || {
             let options = scheduler::Options { secure_port: 0, ..options.0.clone() };
             let recorder = Recorder::new(client.clone(), "default-scheduler", "");
@@ -200,7 +221,7 @@ impl ControlPlane {
             ready(cluster_dns::start(node.clone(), admin.clone(), &tasks))
         };
         self.supervisor.start("default-objects", start).await?;
-        joining::ensure(&self.admin, &self.node, &ca_pem(&self.node)?).await
+        joining::ensure(&self.admin, &self.node.with_release(self.versions.workers), &ca_pem(&self.node)?).await
     }
 
     fn start_manifests(&self) {
@@ -213,6 +234,7 @@ impl ControlPlane {
     }
 
     async fn start_maintenance(&self, datastore: &Datastore) -> Result<()> {
+        super::version::follow(self.node.clone(), datastore.kv(), self.admin.clone(), &self.supervisor);
         let (node, supervisor) = (self.node.clone(), self.supervisor.clone());
         self.supervisor.keep("backups", move || crate::scheduled_backups::keep(node.clone(), supervisor.clone()));
         let nodes = self.caches.as_ref().map(|caches| caches.nodes.clone());

@@ -14,6 +14,7 @@ use steps::labels::DNS_PORT;
 pub fn configured_ports(node: &Installation) -> Vec<Port> {
     let config = &node.config;
     let mut ports = vec![Port::tcp(config.kubelet_port)];
+    ports.extend((config.peer_probe_port != 0).then_some(Port::tcp(config.peer_probe_port)));
     if config.has(Addon::Coredns) {
         ports.extend([Port::tcp(DNS_PORT), Port::udp(DNS_PORT)]);
     }
@@ -23,6 +24,7 @@ pub fn configured_ports(node: &Installation) -> Vec<Port> {
     if node.is_control_plane() {
         ports.extend([config.apiserver_bind_port, config.etcd_client_port, config.etcd_peer_port].map(Port::tcp));
     }
+    ports.extend(config.pod_encryption.then_some(Port::udp(network::encryption::PORT)));
     ports.extend(config.dashboard.then_some(Port::tcp(config.dashboard_port)));
     if config.ingress {
         ports.extend([config.ingress_http_port, config.ingress_https_port].map(Port::tcp));

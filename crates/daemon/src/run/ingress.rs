@@ -100,6 +100,8 @@ impl Runner {
             https_port: config.ingress_https_port,
             addresses: node.addresses()?,
             gateway_api: true,
+            unreachable: Some(supervisor.failover().peers.unreachable()),
+            virtual_ips: super::virtual_ips::for_ingress(node),
             spool_directory: node.layout.data.clone(),
             nginx_classes: config.ingress_nginx_class.clone(),
             cluster_domain: config.service_dns_domain.clone(),

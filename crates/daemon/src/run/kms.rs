@@ -44,7 +44,7 @@ async fn run_static_pods(server: &ApiServer, tasks: &Tasks, node: &Installation,
     }
     supervisor.waiting(Stage::ApiServer, "the KMS plugin does not respond (as a static pod it needs hostNetwork: true)");
     let agents = Agents::new(Arc::new(node.clone()), Access::InProcess(server.clone()), None)?;
-    agents.kubelet(tasks.clone()).await.context("starting the kubelet for static pods")?;
+    agents.kubelet(tasks.clone(), None).await.context("starting the kubelet for static pods")?;
     tasks.failed().await;
     bail!("the kubelet failed: {}", tasks.failure())
 }

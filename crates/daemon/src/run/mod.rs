@@ -6,6 +6,9 @@ mod ingress;
 mod kms;
 pub mod node;
 pub mod readiness;
+mod version;
+mod virtual_ips;
+mod witness;
 mod worker;
 
 use std::os::unix::process::CommandExt;
@@ -56,6 +59,7 @@ pub async fn daemon(mut node: Installation) -> Result<()> {
         Err(error) = start(&mut node, &supervisor, &mut datastore) => Exit::Fatal(format!("{error:#}")),
     };
     supervisor.waiting(node_state::report::Stage::ApiServer, "the daemon is stopping");
+    supervisor.failover().stop_fencing().await;
     supervisor.stop(Some(datastore::COMPONENT)).await;
     if let Some(datastore) = datastore {
         if exit == Exit::ConvertDatastore
@@ -77,6 +81,7 @@ pub async fn daemon(mut node: Installation) -> Result<()> {
             crate::epoch::stop_pods_if_fenced(&node).await;
             bail!(cause)
         }
+        Exit::Upgrade => return execute(&node, &binary::installed_binary()?),
         Exit::ConvertDatastore => tracing::info!("restarting as an etcd member"),
         Exit::Restart(reason) => {
             tracing::warn!(reason, "restarting the daemon; pods keep running");
@@ -88,13 +93,24 @@ pub async fn daemon(mut node: Installation) -> Result<()> {
 
 async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut Option<Datastore>) -> Result<()> {
     let since = base::clock::now();
+    supervisor.failover().start_fencing(node, supervisor)?;
     steps::permissions::enforce(&node.layout, node.has_managed_runtime())?;
     crate::address_watch::follow(node, supervisor)?;
     crate::clock_watch::start(node, supervisor);
+    if node.is_witness() {
+        return witness::start(node, supervisor, datastore).await;
+    }
     let client = match node.is_control_plane() {
         true => control_plane::start(node, supervisor, datastore).await?,
         false => worker::start(node, supervisor).await?,
     };
+    let has_virtual_ips = node.config.api_vip.is_some() || !node.config.load_balancer_pool.is_empty();
+    if has_virtual_ips && !crate::epoch::is_active(node) {
+        notes::tell(&node.layout, "This restored cluster announces no virtual IPs until it has taken over from its original.");
+        crate::epoch::restart_when_active(node, supervisor);
+    } else {
+        virtual_ips::start(node, &client, supervisor).await?;
+    }
     crate::ca_follower::start(node, &client, supervisor).await?;
     cluster_dns::pods::supply_image(node, &client, supervisor);
     readiness::wait(node, &client, supervisor, since).await
@@ -103,6 +119,10 @@ async fn start(node: &mut Installation, supervisor: &Supervisor, datastore: &mut
 /// Replaces the process, so that no service manager is needed. `--stored` keeps it from picking up a half-edited configuration file.
 pub fn restart(node: &Installation) -> Result<()> {
     let binary = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    execute(node, &binary)
+}
+
+fn execute(node: &Installation, binary: &std::path::Path) -> Result<()> {
     let mut command = Command::new(binary);
     command.arg0("oxikube").args(node.start_command()).args(node.layout.flags()).args(["--foreground", "--stored"]);
     Err(command.exec()).context("restarting the daemon")

@@ -16,6 +16,7 @@ use steps::{components, external_cni, external_runtime, standard_paths};
 
 use super::exposure;
 use crate::access::{Access, Part};
+use crate::agent::{Agent, KubeletRoutes};
 use crate::scrape_targets::{self, Target};
 use crate::supervisor::Supervisor;
 
@@ -47,6 +48,7 @@ impl Agents {
     /// `cni_directory`: where the runtime reads our CNI configuration; `None` with a third-party CNI, which also enforces policies.
     pub async fn start(self: Arc<Self>, supervisor: &Supervisor, cni_directory: Option<PathBuf>) -> Result<()> {
         let (config, net) = (&self.node.config, host::LinuxNet::here()?);
+        supervisor.failover().start(&self.node, &self.access, &self.nodes, supervisor).await?;
         if cni_directory.is_some() && config.has(Addon::NetworkPolicy) {
             supervisor.start("network-policy", self.bind(Self::policy)).await?;
         } else {
@@ -62,7 +64,8 @@ impl Agents {
             supervisor.start("coredns", self.bind(move |this, tasks| this.dns(tasks, has_external_cni))).await?;
         }
         if config.has(Addon::KubeProxy) {
-            supervisor.start("kube-proxy", self.bind(Self::proxy)).await?;
+            let peers = supervisor.failover().peers.clone();
+            supervisor.start("kube-proxy", self.bind(move |this, tasks| this.proxy(tasks, peers.clone()))).await?;
         } else if self.node.last_good()?.is_none_or(|sources| sources.config().is_ok_and(|previous| previous.has(Addon::KubeProxy))) {
             // Only once: a replacement may use the same chains.
             proxy::cleanup(&net)?;
@@ -70,7 +73,8 @@ impl Agents {
         if config.has(Addon::LocalStorage) {
             supervisor.start("local-storage", self.bind(Self::local_storage)).await?;
         }
-        supervisor.start("kubelet", self.bind(Self::kubelet)).await
+        let (agent, handle) = (Agent::new(self.node.clone(), supervisor.clone())?, supervisor.clone());
+        supervisor.start("kubelet", self.bind(move |this, tasks| this.admitted_kubelet(tasks, agent.clone(), handle.clone()))).await
     }
 
     /// Lets Services select the node's components.
@@ -94,6 +98,7 @@ impl Agents {
             cni_data_dir: self.node.layout.cni_state(),
             pod_overlay: self.node.config.pod_overlay,
             service_cidrs: self.node.config.service_cidr.iter().copied().collect(),
+            encrypted_cidrs: self.node.config.pod_network_cidr.iter().copied().filter(|_| self.node.config.pod_encryption).collect(),
             reserved_ports: exposure::configured_ports(&self.node),
             ..Default::default()
         };
@@ -116,14 +121,14 @@ impl Agents {
         Ok(())
     }
 
-    async fn proxy(self: Arc<Self>, tasks: Tasks) -> Result<()> {
+    async fn proxy(self: Arc<Self>, tasks: Tasks, peers: failover::Peers) -> Result<()> {
         let config = components::kube_proxy(&self.node, &self.addresses)?;
         if !config.idle.is_empty() {
             tracing::warn!(settings = config.idle.join(", "), "these settings have no effect on kube-proxy");
         }
         let proxy = proxy::Proxy::new(config, self.client(Part::Proxy), Arc::new(host::LinuxNet::here()?)).await?;
         let proxy = proxy.guarded(exposure::proxy_guard(&self.node, self.nodes.clone(), self.client(Part::Kubelet)));
-        tasks.spawn_critical("kube-proxy", proxy.run(tasks.clone()));
+        tasks.spawn_critical("kube-proxy", proxy.avoiding(peers.unreachable_hosts()).run(tasks.clone()));
         Ok(())
     }
 
@@ -134,7 +139,13 @@ impl Agents {
         Ok(())
     }
 
-    pub(super) async fn kubelet(self: Arc<Self>, tasks: Tasks) -> Result<()> {
+    async fn admitted_kubelet(self: Arc<Self>, tasks: Tasks, agent: Arc<Agent>, supervisor: Supervisor) -> Result<()> {
+        supervisor.failover().admit_kubelet(&tasks).await;
+        self.kubelet(tasks, Some(agent)).await
+    }
+
+    /// Without `agent`, it receives neither images nor upgrades.
+    pub(super) async fn kubelet(self: Arc<Self>, tasks: Tasks, agent: Option<Arc<Agent>>) -> Result<()> {
         let layout = &self.node.layout;
         if let Err(error) = layout.lead_to_kubelet() {
             tracing::warn!(%error, "cannot link /var/lib/kubelet to the kubelet's directory; driver manifests must use the real path");
@@ -142,7 +153,8 @@ impl Agents {
         let mut options = components::kubelet(&self.node, &self.addresses)?;
         let trash = options.trash.insert(trash::Trash::of(&layout.volumes()));
         crate::volume_trash::start(trash.clone(), &self.node.config, &tasks)?;
-        options.image_receiver = Some(Arc::new(share::Receiver::new(self.node.runtime_socket(), tasks.clone())));
+        let images = share::Receiver::new(self.node.runtime_socket(), tasks.clone());
+        options.image_receiver = agent.map(|agent| Arc::new(KubeletRoutes { agent, images }) as _);
         let kubelet = kubelet::Kubelet::new(options, self.client(Part::Kubelet), tasks.clone()).await?;
         tasks.spawn_critical("kubelet", kubelet.run());
         Ok(())

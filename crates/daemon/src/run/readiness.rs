@@ -38,6 +38,10 @@ pub async fn wait(node: &Installation, client: &Client, supervisor: &Supervisor,
         }
     }
     serving_certificate(node).await;
+    declare(node, supervisor)
+}
+
+pub(super) fn declare(node: &Installation, supervisor: &Supervisor) -> Result<()> {
     layout::write_json(&node.layout.good_settings_file(), &node.sources)?;
     supervisor.update(|report| report.readiness = Readiness::Ready);
     tracing::info!("the node is ready");

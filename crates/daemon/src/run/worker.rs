@@ -60,17 +60,17 @@ async fn connect(node: &Installation, supervisor: &Supervisor) -> Result<Client>
 async fn follow_settings(node: Arc<Installation>, client: Client, supervisor: Supervisor) {
     let mut node = Installation::clone(&node);
     loop {
-        match refresh(&mut node, &client).await {
+        match refresh(&mut node, &client, &supervisor).await {
             Ok(changes) if changes.is_empty() => {}
             Ok(changes) => supervisor.exit(Exit::Restart(format!("cluster-wide settings changed: {}", changes.join(", ")))),
             Err(error) => tracing::debug!("cannot read the cluster's settings: {error:#}"),
         }
-        tokio::time::sleep(SETTINGS_INTERVAL).await;
+        _ = tokio::time::timeout(SETTINGS_INTERVAL, supervisor.refresh().notified()).await;
     }
 }
 
 /// Stores the cluster's current settings, and pins its ID if the node joined before there was one. Returns the settings that changed.
-async fn refresh(node: &mut Installation, client: &Client) -> Result<Vec<String>> {
+async fn refresh(node: &mut Installation, client: &Client, supervisor: &Supervisor) -> Result<Vec<String>> {
     let mut cluster = discovery::settings(client).await?;
     if cluster.id.is_none() {
         // A control plane of format 1 wrote this during a rolling upgrade, and knows only some of the settings.
@@ -80,6 +80,7 @@ async fn refresh(node: &mut Installation, client: &Client) -> Result<Vec<String>
     cluster.values.unset("network");
     cluster.values.0.extend(node.sources.inherited.0.get("network").map(|network| ("network".to_owned(), network.clone())));
     let mut updated = node.with_sources(node_state::config::Sources { inherited: cluster.values, ..node.sources.clone() })?;
+    updated = updated.with_release(super::version::for_worker(node, cluster.release, supervisor));
     updated.identity.cluster_id = node.identity.cluster_id.clone().or(cluster.id);
     let changes = updated.config.changed_from(&node.config);
     if !changes.is_empty() || updated.identity != node.identity {

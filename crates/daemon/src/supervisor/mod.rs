@@ -14,7 +14,7 @@ use base::{Backoff, Boxed, Tasks};
 use futures::FutureExt;
 use node_state::report::{Check, ComponentStatus, Readiness, Report, Stage, State};
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
 pub use self::election::Election;
@@ -32,6 +32,8 @@ pub enum Exit {
     Restart(String),
     /// A second control plane is joining: convert the datastore, then restart.
     ConvertDatastore,
+    /// Like a restart, but into the binary that has just been installed.
+    Upgrade,
     Fatal(String),
 }
 
@@ -43,8 +45,10 @@ pub struct Supervisor(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
+    failover: crate::failover::Failover,
     report: watch::Sender<Report>,
     exit: watch::Sender<Option<Exit>>,
+    refresh: Notify,
     /// In start order: the name, the stop signal and the supervising task.
     components: Mutex<Vec<(&'static str, Tasks, JoinHandle<()>)>>,
     /// The tasks of each component's current run.
@@ -133,6 +137,10 @@ impl Supervisor {
         });
     }
 
+    pub fn failover(&self) -> &crate::failover::Failover {
+        &self.0.failover
+    }
+
     pub fn report(&self) -> watch::Receiver<Report> {
         self.0.report.subscribe()
     }
@@ -149,6 +157,11 @@ impl Supervisor {
     /// Replaces the lines that `publisher` contributes to `oxikube status`.
     pub fn publish(&self, publisher: &str, checks: Vec<Check>) {
         self.update(|report| _ = report.checks.insert(publisher.into(), checks));
+    }
+
+    /// Wakes the component that follows the cluster's Kubernetes version.
+    pub fn refresh(&self) -> &Notify {
+        &self.0.refresh
     }
 
     /// Asks the daemon to stop. The first reason counts.

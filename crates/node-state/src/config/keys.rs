@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use api::release::Release;
+use api::virtual_ip::IpRange;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -115,8 +117,16 @@ keys! {
     "proxy-mode", Node, Text, proxy_mode: ProxyMode = "nftables";
     /// Flag for kube-proxy, such as masquerade-all=true
     "kube-proxy-arg", Node, Args, kube_proxy_arg: Vec<String> = [];
+    /// TCP port on which nodes probe each other to detect failures; 0 turns detection off
+    "peer-probe-port", Node, Number, peer_probe_port: u16 = 10265;
+    /// Move a failed node's pods within 30 seconds. Nodes fence themselves, and their watchdog resets them if they hang
+    "fast-failover", Cluster, Switch, fast_failover: bool = false;
+    /// Absolute path of the watchdog for fast failover, or none; by default /dev/watchdog if the node is the whole host
+    "watchdog-device", Node, Text, watchdog_device: Option<String> = null;
     /// Install a systemd unit that starts this node at boot
     "service", Node, Switch, service: bool = false;
+    /// Let `oxikube upgrade` on a control plane replace this node's binary; on by default
+    "remote-upgrade", Node, Switch, remote_upgrade: bool = true;
     /// Seconds to wait for the node to become ready
     "wait", Node, Number, wait: u64 = 120;
     /// Log verbosity, 0 to 10
@@ -177,10 +187,18 @@ keys! {
     /// CA bundle that verifies the S3 service; by default the system's
     "backup-s3-ca-file", ControlPlane, Path, backup_s3_ca_file: Option<PathBuf> = null;
 
+    /// Kubernetes version of a new cluster; `oxikube upgrade` changes that of an existing one
+    "kubernetes-version", Cluster, Text, kubernetes_version: Release = (Release::UNRECORDED);
     /// Port of the API server
     "apiserver-bind-port" | "secure-port", Cluster, Number, apiserver_bind_port: u16 = 6443;
     /// Additional DNS name or IP address for the API server's certificate
     "apiserver-cert-extra-sans" | "tls-san", Cluster, List, apiserver_cert_extra_sans: Vec<String> = [];
+    /// Virtual IP for the API server, announced on the LAN by one control plane
+    "api-vip", Cluster, Text, api_vip: Option<IpAddr> = null;
+    /// Virtual IPs for LoadBalancer Services and Gateways: FIRST-LAST or a CIDR
+    "load-balancer-pool", Cluster, List, load_balancer_pool: Vec<IpRange> = [];
+    /// Encrypt pod traffic between nodes with WireGuard
+    "pod-encryption", Cluster, Switch, pod_encryption: bool = false;
     /// CIDR of Service addresses, or one per IP family, comma-separated
     "service-cidr", Cluster, Text, service_cidr: PerFamily<IpNet> = "10.96.0.0/12";
     /// CIDR of pod addresses, or one per IP family, comma-separated
@@ -216,6 +234,8 @@ keys! {
     "cluster-id", Join, Text, cluster_id: Option<String> = null;
     /// Join as a control plane
     "control-plane", Join, Switch, control_plane: bool = false;
+    /// Join as a witness: a voting etcd member that runs no API server and no pods
+    "witness", Join, Switch, witness: bool = false;
     /// Key that decrypts the cluster's CAs, from `oxikube token --control-plane`
     "certificate-key", Join, Secret, certificate_key: Option<String> = null;
 }

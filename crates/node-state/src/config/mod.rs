@@ -10,6 +10,7 @@ mod k3s;
 mod keys;
 mod merged;
 mod per_family;
+mod release;
 mod snapshotter;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub use self::drop_ins::{DropIn, read_text};
 pub use self::file::syntax_hint;
 pub use self::keys::*;
 pub use self::per_family::{OfFamily, PerFamily};
+pub use self::release::VERSION_KEY;
 pub use self::values::{Values, arg_name};
 
 #[derive(Debug, thiserror::Error)]
@@ -135,6 +137,9 @@ impl Sources {
     pub fn values(&self) -> Result<Values, Error> {
         let mut values = self.inherited.clone();
         values.merge(&self.file_values()?);
+        if let Some(recorded) = self.inherited.0.get(VERSION_KEY) {
+            values.set(VERSION_KEY, recorded.clone());
+        }
         Ok(values)
     }
 
@@ -142,7 +147,7 @@ impl Sources {
         Config::from_values(&self.values()?).map_err(Error::Inherited)
     }
 
-    /// Applies `changes`, except join credentials, which are never stored.
+    /// Applies `changes`, except join credentials, which are never stored, and the version (see [`Self::record_release`]).
     pub fn change(&mut self, changes: &Changes) -> Result<(), Error> {
         let merged = self.merged()?;
         let mut values = merged.values.clone();
@@ -152,7 +157,7 @@ impl Sources {
             self.inherited.unset(target.trim_start_matches('-'));
         }
         for (name, value) in &changes.set.0 {
-            if let Some(value) = coerce::checked(name, value)?.filter(|_| scope(name) != Some(Scope::Join)) {
+            if let Some(value) = coerce::checked(name, value)?.filter(|_| scope(name) != Some(Scope::Join) && name != VERSION_KEY) {
                 values.set(name, value);
             }
         }
@@ -187,7 +192,7 @@ impl Sources {
         for name in KEYS.iter().map(|key| key.name).chain(KINDS.iter().map(|(kind, _)| *kind)) {
             let before = lines.len();
             for (entry, value) in set.iter().filter(|(entry, _)| arg_name(entry) == name) {
-                let source = if in_file.contains_key(entry) { Source::File } else { Source::Cluster };
+                let source = if in_file.get(entry) == Some(value) { Source::File } else { Source::Cluster };
                 let value = if key(name).is_some_and(|key| key.shape == Shape::Secret) { "<hidden>".into() } else { value.clone() };
                 lines.push(Effective { key: name, value, source });
             }

@@ -145,7 +145,13 @@ pub fn write(node: &Installation) -> Result<()> {
 /// The configured settings that a format 1 release does not apply.
 pub fn unsupported(node: &Installation) -> Result<Vec<String>> {
     let is_known = |name: &str| NODE.iter().chain(CONTROL_PLANE).any(|(key, _)| *key == name) || config::scope(name) == Some(Scope::Join);
-    Ok(node.sources.values()?.0.into_keys().filter(|name| !is_known(name) && name != "secrets-encryption").collect())
+    Ok(node
+        .sources
+        .values()?
+        .0
+        .into_keys()
+        .filter(|name| !is_known(name) && name != "secrets-encryption" && name != config::VERSION_KEY)
+        .collect())
 }
 
 #[cfg(test)]

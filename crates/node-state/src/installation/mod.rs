@@ -8,9 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use api::release::Release;
 
 use crate::config::{self, Config, Effective, Sources};
-use crate::identity::{Datastore, Identity, Role};
+use crate::identity::{Datastore, Identity, Role, WITNESS_SUFFIX};
 use crate::layout::{self, Layout, NetworkFolders};
 use crate::networking::Networking;
 use crate::servers;
@@ -50,6 +51,9 @@ impl Installation {
 
     /// Lets this process's clients fail over between the cluster's API servers, and keeps them away from any other cluster.
     pub fn register_servers(&self) {
+        if let Some(joined) = self.identity.joined.as_ref().filter(|_| self.is_witness()) {
+            servers::recall(&self.layout, &joined.endpoint);
+        }
         if let (Role::Worker, Some(joined)) = (self.identity.role, &self.identity.joined) {
             servers::recall(&self.layout, &joined.endpoint);
             if let Some(id) = &self.identity.cluster_id {
@@ -117,6 +121,26 @@ impl Installation {
         self.identity.role == Role::ControlPlane
     }
 
+    pub fn is_witness(&self) -> bool {
+        self.identity.witness
+    }
+
+    pub fn member_name(&self) -> String {
+        format!("{}{}", self.name(), if self.is_witness() { WITNESS_SUFFIX } else { "" })
+    }
+
+    pub fn release(&self) -> Release {
+        self.config.kubernetes_version
+    }
+
+    #[must_use]
+    pub fn with_release(&self, release: Release) -> Self {
+        let mut node = self.clone();
+        node.sources.record_release(release);
+        node.config.kubernetes_version = release;
+        node
+    }
+
     pub fn is_etcd_member(&self) -> bool {
         self.identity.datastore == Datastore::Member
     }
@@ -159,7 +183,16 @@ impl Installation {
 
     /// The URL that nodes know the cluster by.
     pub fn endpoint(&self) -> Result<String> {
-        self.identity.joined.as_ref().map_or_else(|| self.own_url(), |joined| Ok(joined.endpoint.clone()))
+        self.recorded_endpoint().map_or_else(|| self.own_url(), |url| Ok(url.clone()))
+    }
+
+    pub fn recorded_endpoint(&self) -> Option<&String> {
+        self.identity.joined.as_ref().map(|joined| &joined.endpoint).or(self.identity.endpoint.as_ref())
+    }
+
+    /// The URL in this node's kubeconfigs.
+    pub fn api_url(&self) -> Result<String> {
+        if self.is_control_plane() && !self.is_witness() { self.own_url() } else { self.endpoint() }
     }
 
     pub fn has_managed_runtime(&self) -> bool {

@@ -24,6 +24,12 @@ pub fn to_host(cluster: &Cluster, layout: &Layout, existing: Option<&Installatio
     sources.change(&Changes { unset, ..Changes::default() })?;
     relocate(&mut sources, &cluster.config_dir, &layout.config)?;
     sources.change(changes)?;
+    let release = cluster.sources.config()?.kubernetes_version;
+    anyhow::ensure!(
+        changes.set.release().is_none_or(|wanted| wanted == release),
+        "the backup is of Kubernetes {release}. Restore it, and then change the version with `oxikube upgrade --kubernetes-version`"
+    );
+    sources.record_release(release);
     let config = sources.config()?;
     // The name is kept, because local volumes and pods are bound to it.
     let name = config.node_name.clone().unwrap_or_else(|| cluster.node_name.clone());

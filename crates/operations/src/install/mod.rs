@@ -132,6 +132,8 @@ impl Staging {
         let keep = |key: &[u8]| {
             !(is_obsolete(key)
                 || key.starts_with(b"/registry/masterleases/")
+                || key.starts_with(b"/registry/leases/kube-node-lease/")
+                || matches!(key.strip_prefix(b"/registry/leases/kube-system/"), Some(b"kube-scheduler" | b"kube-controller-manager"))
                 || key.ends_with(request.as_bytes())
                 || key == cluster_settings::KEY.as_bytes())
         };

@@ -5,8 +5,6 @@ use node_state::Installation;
 use super::flags::Flags;
 use super::survey::{Node, Survey};
 
-/// The Kubernetes release whose fields this version knows.
-const MINOR: u32 = 36;
 const SHOWN: usize = 10;
 
 #[derive(Default)]
@@ -17,7 +15,7 @@ pub struct Findings {
 
 impl Findings {
     pub fn add(&mut self, survey: &Survey, node: &Installation, flags: &Flags) {
-        self.objects(survey);
+        self.objects(survey, node.release().minor().into());
         self.nodes(survey, node, flags);
         let addresses: Vec<String> = node.addresses().unwrap_or_default().iter().map(ToString::to_string).collect();
         for previous in flags.apiserver("advertise-address").filter(|previous| addresses.iter().all(|own| own != previous)) {
@@ -26,7 +24,7 @@ impl Findings {
         }
     }
 
-    fn objects(&mut self, survey: &Survey) {
+    fn objects(&mut self, survey: &Survey, served: u32) {
         for (cause, (count, key)) in survey.undecodable.iter().take(SHOWN) {
             self.errors.push(format!("{count} object(s) cannot be read, such as {key}: {cause}"));
         }
@@ -34,8 +32,9 @@ impl Findings {
             self.errors.push("the snapshot has no readable kube-system namespace".into());
         }
         let version = survey.configuration.as_ref().and_then(|configuration| configuration["kubernetesVersion"].as_str());
-        if let Some(minor) = version.and_then(|version| version.split('.').nth(1)?.parse::<u32>().ok()).filter(|minor| *minor > MINOR) {
-            self.errors.push(format!("the cluster runs Kubernetes 1.{minor}; objects would lose the fields that are newer than 1.{MINOR}"));
+        if let Some(minor) = version.and_then(|version| version.split('.').nth(1)?.parse::<u32>().ok()).filter(|minor| *minor > served) {
+            self.errors
+                .push(format!("the cluster runs Kubernetes 1.{minor}; objects would lose the fields that are newer than 1.{served}"));
         }
         self.warnings
             .extend(survey.unserved.iter().map(|resource| format!("{resource:?} is not served: its objects are kept, but have no effect")));

@@ -97,10 +97,11 @@ fn examine(snapshot: &SnapshotFile, from: &Path, target: &Target) -> Result<(Ins
 }
 
 fn node(set: Values, from: &Path, target: &Target) -> Result<Installation> {
-    let mut sources = Sources::default();
+    let (mut sources, release) = (Sources::default(), target.changes.set.release().or(set.release()).unwrap_or_default());
     sources.change(&Changes { set, ..Changes::default() })?;
     install::relocate(&mut sources, layout::CONFIG.as_ref(), from)?;
     sources.change(&target.changes)?;
+    sources.record_release(release);
     let config = sources.config()?;
     let identity = Identity::new(Role::ControlPlane, Datastore::Standalone, config.node_name.clone().unwrap_or_else(identity::hostname));
     Ok(Installation { layout: Layout { config: from.into(), ..target.layout.clone() }, identity, sources, config })

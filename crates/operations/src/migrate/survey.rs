@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Result;
+use api::release::Release;
 use apiserver::{Inspector, Stored};
 use etcd::snapshot::SnapshotFile;
 use ipnet::IpNet;
@@ -109,6 +110,11 @@ impl Survey {
             settings.set("network", "none".into());
             // Without a kube-proxy DaemonSet, the CNI plugin implements Services.
             settings.set("disable", json!([Addon::KubeProxy, Addon::NetworkPolicy]));
+        }
+        let version =
+            self.configuration.as_ref().and_then(|configuration| configuration["kubernetesVersion"].as_str()?.parse::<Release>().ok());
+        if let Some(release) = version.filter(|release| *release > Release::DEFAULT) {
+            settings.set(node_state::config::VERSION_KEY, json!(release));
         }
         if let Some(domain) = self.configuration.as_ref().and_then(|configuration| configuration["networking"].get("dnsDomain")) {
             settings.set("service-dns-domain", domain.clone());

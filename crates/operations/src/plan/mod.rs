@@ -6,6 +6,8 @@ pub mod rollback;
 pub mod stop;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
+pub mod version;
 
 use std::fmt;
 
@@ -40,7 +42,7 @@ pub struct Host {
     pub has_bootstrap_token: bool,
     pub credentials_expired: bool,
     pub standing: Standing,
-    pub peer_address_changed: bool,
+    pub peer_address: PeerAddress,
     pub restore_interrupted: bool,
     pub removal_interrupted: bool,
     /// The data directory of another node that runs in this run directory.
@@ -56,6 +58,18 @@ pub struct Host {
     /// The running daemon can be backed up.
     pub serves_snapshots: bool,
     pub process: Option<Process>,
+}
+
+/// An etcd member's address, compared with that of its last start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerAddress {
+    Unchanged,
+    /// The same host has moved from this address.
+    Moved(std::net::IpAddr),
+    /// The disk may be a clone, which would vote twice.
+    Doubtful,
+    /// The other members would see connections from this address, and reject them.
+    OtherSource(std::net::IpAddr),
 }
 
 /// What a datastore directory holds.
@@ -81,6 +95,7 @@ pub enum Step {
     CreateCluster,
     JoinWorker(String),
     JoinControlPlane(String),
+    JoinWitness(String),
     /// Verify that this URL is the node's own cluster, and use it from now on.
     Relocate(String),
     RenewCredentials(String),
@@ -105,6 +120,7 @@ impl fmt::Display for Step {
             Self::CreateCluster => write!(f, "create a new cluster"),
             Self::JoinWorker(url) => write!(f, "join the cluster at {url} as a worker"),
             Self::JoinControlPlane(url) => write!(f, "join the cluster at {url} as a control plane and etcd member"),
+            Self::JoinWitness(url) => write!(f, "join the cluster at {url} as a witness"),
             Self::Relocate(url) => write!(f, "verify that {url} is this node's cluster, and switch to that address"),
             Self::RenewCredentials(url) => write!(f, "adopt the CA and epoch of {url}, and request the certificates that this node lacks"),
             Self::BackUp => write!(f, "take a pre-upgrade backup"),
@@ -147,6 +163,11 @@ pub fn plan(intent: &Intent, config: &Config, existing: Option<(&Identity, &Conf
         None if existing.is_none() && host.process.is_some() => return Err(Refusal::RunDirectoryInUse(host.layout.run.clone())),
         None => (new_node(intent, config, host)?, Vec::new()),
     };
+    if let Some(step) = plan.steps.first_mut().filter(|_| config.witness)
+        && let Step::JoinControlPlane(url) = step
+    {
+        (*step, plan.identity.witness) = (Step::JoinWitness(url.clone()), true);
+    }
     let has_data = existing.is_some_and(|(identity, _)| identity.role == Role::ControlPlane && identity.initialized);
     let is_upgrade = host.process.as_ref().map_or(host.binary_changed, |process| process.other_binary);
     let mut backup = (has_data && host.standing != Standing::Removed && is_upgrade && config.backup_before_upgrade).then_some(Step::BackUp);
@@ -210,6 +231,10 @@ fn found_datastore(host: &Host) -> Result<Option<Datastore>, Refusal> {
 
 fn existing_node(intent: &Intent, config: &Config, identity: &Identity, previous: &Config, host: &Host) -> Result<Plan, Refusal> {
     if let (Standing::Removed, Intent::Join(url)) = (&host.standing, intent) {
+        // Nothing would stop its pods.
+        if config.witness && !identity.witness {
+            return Err(Refusal::WitnessChange);
+        }
         let name = config.node_name.clone().unwrap_or_else(|| identity.node_name.clone());
         return Ok(Plan {
             identity: Identity::new(Role::ControlPlane, Datastore::Member, name),
@@ -221,11 +246,20 @@ fn existing_node(intent: &Intent, config: &Config, identity: &Identity, previous
     }
     check_changes(config, previous, identity, host)?;
     let node_name = config.node_name.clone().unwrap_or_else(|| identity.node_name.clone());
-    let identity = Identity { node_name, datastore: datastore(identity, host)?, ..identity.clone() };
+    let mut identity = Identity { node_name, datastore: datastore(identity, host)?, ..identity.clone() };
+    if let PeerAddress::OtherSource(source) = host.peer_address {
+        return Err(Refusal::OtherSource(source));
+    }
+    if let (PeerAddress::Moved(previous), None) = (host.peer_address, &identity.joined) {
+        identity.endpoint.get_or_insert_with(|| steps::etcd_config::url(previous, config.apiserver_bind_port));
+    }
     let mut steps = Vec::new();
     match (identity.role, intent, &identity.joined) {
         (Role::ControlPlane, ..) if identity.cluster_id.is_some() && !host.has_ca => return Err(Refusal::CaMissing(host.layout.pki())),
-        (Role::ControlPlane, ..) if host.peer_address_changed => return Err(Refusal::PeerAddressChanged(identity.node_name)),
+        (Role::ControlPlane, ..) if host.peer_address == PeerAddress::Doubtful => {
+            return Err(Refusal::PeerAddressChanged(identity.node_name));
+        }
+        (Role::ControlPlane, Intent::Join(_), _) if config.witness != identity.witness => return Err(Refusal::WitnessChange),
         (Role::Worker, ..) if config.control_plane => return Err(Refusal::Promotion),
         (Role::Worker, Intent::Join(url), Some(joined)) => {
             steps.extend((host.credentials_expired || host.standing == Standing::Outdated).then(|| Step::RenewCredentials(url.clone())));
@@ -262,7 +296,9 @@ fn check_changes(config: &Config, previous: &Config, identity: &Identity, host: 
     let is_renamed = config.node_name.as_ref().is_some_and(|name| *name != identity.node_name);
     for key in config.changed_from(previous) {
         let reason = match key.as_str() {
-            _ if is_worker && config::scope(&key) == Some(Scope::Cluster) => "it is cluster-wide. Change it on a control plane",
+            _ if (is_worker || identity.witness) && config::scope(&key) == Some(Scope::Cluster) => {
+                "it is cluster-wide. Change it on a control plane"
+            }
             "pod-network-cidr" if identity.initialized && !keeps_pods => "nodes have been allocated parts of the previous CIDR",
             "service-cidr" if identity.initialized && !keeps_services => "Services have addresses in the previous CIDR",
             "etcd-client-port" | "etcd-peer-port" | "apiserver-bind-port" if is_member => "all control planes use the same port",

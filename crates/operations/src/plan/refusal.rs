@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use api::release::Release;
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("this host has not joined a cluster. Run `oxikube token` on a control plane, then run the join command that it prints here")]
@@ -10,6 +12,12 @@ pub enum Refusal {
     HasOwnCluster(PathBuf),
     #[error("this node is a worker. To make it a control plane, run `oxikube leave` and join again")]
     Promotion,
+    #[error("to turn a control plane into a witness, or the reverse, run `oxikube leave` and join again")]
+    WitnessChange,
+    #[error("this node's address has changed, but it reaches the other etcd members from {0}. Use --node-ip {0}, or change the routes")]
+    OtherSource(std::net::IpAddr),
+    #[error("the cluster runs Kubernetes {current}. To change that, run on a control plane: oxikube upgrade --kubernetes-version {wanted}")]
+    OtherVersion { current: Release, wanted: Release },
     #[error(transparent)]
     Fenced(node_state::epoch::Fence),
     #[error("this would overwrite existing data, such as {}. To replace it: --force", .0.display())]
@@ -69,7 +77,7 @@ pub enum Refusal {
     #[error("the cluster's CA is missing from {}; a new one would lock out every node and user. Put it back, or run `oxikube backup restore`", .0.display())]
     CaMissing(PathBuf),
     #[error(
-        "this node's address has changed, but the other etcd members know it by the previous one. Restore that address or select it with --node-ip. \
+        "this node's address has changed, but the previous one is still in use, or this is another host. Select the address with --node-ip. \
          Otherwise run the command from `oxikube token --control-plane` here: on a cloned disk with another --node-name, and if the node has \
          moved, after `kubectl delete node {0}`"
     )]

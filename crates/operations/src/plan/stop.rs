@@ -40,6 +40,7 @@ pub struct Host {
     /// The data directory of another node that runs in this run directory.
     pub neighbor: Option<PathBuf>,
     pub is_kubeadm: bool,
+    pub is_witness: bool,
     /// The kubelet is running, and pods are to be stopped gracefully.
     pub can_drain: bool,
     pub owns_config: bool,
@@ -100,6 +101,7 @@ pub fn plan(intent: Intent, user_data: UserData, host: &Host) -> Result<Vec<Step
         }
     };
     steps.retain(|step| *step != Step::Drain || host.can_drain);
+    steps.retain(|step| !(host.is_witness && matches!(step, Step::Drain | Step::DeleteNode)));
     if intent == Intent::Leave || user_data == UserData::Delete {
         steps.push(Step::Erase(Selection { user_data, config: host.owns_config }));
     }
@@ -109,7 +111,7 @@ pub fn plan(intent: Intent, user_data: UserData, host: &Host) -> Result<Vec<Step
 fn keeps_quorum(peers: &[(String, bool)]) -> Result<(), Refusal> {
     let down: Vec<&str> = peers.iter().filter(|(_, responds)| !responds).map(|(name, _)| name.as_str()).collect();
     match peers.len() {
-        0 => Err(Refusal::LastControlPlane),
+        _ if peers.iter().all(|(name, _)| name.ends_with(node_state::identity::WITNESS_SUFFIX)) => Err(Refusal::LastControlPlane),
         count if 2 * down.len() >= count => Err(Refusal::WouldLoseQuorum(down.join(", "))),
         _ => Ok(()),
     }
@@ -154,5 +156,15 @@ mod tests {
         assert_eq!(plan(Intent::Down, UserData::Keep, &host(Membership::Absent)), Ok(Vec::new()));
         assert!(plan(Intent::Down, UserData::Keep, &Host { neighbor: Some("/real".into()), ..host(Membership::Worker) }).is_err());
         assert!(matches!(plan(Intent::Leave, UserData::Keep, &host(Membership::Detached)).unwrap()[..], [Step::StopNode, Step::Erase(_)]));
+    }
+
+    #[test]
+    fn a_witness_has_no_node_and_is_no_control_plane() {
+        let leave = |is_witness, peer: &str| {
+            let membership = Membership::Member(Some(vec![(peer.into(), true)]));
+            plan(Intent::Leave, UserData::Keep, &Host { membership, is_witness, can_drain: true, ..Host::default() })
+        };
+        assert!(matches!(leave(true, "one").unwrap()[..], [Step::RemoveMember, Step::StopNode, Step::Erase(_)]));
+        assert_eq!(leave(false, "small@witness"), Err(Refusal::LastControlPlane));
     }
 }

@@ -26,7 +26,7 @@ fn fresh() -> Case {
         has_bootstrap_token: false,
         credentials_expired: false,
         standing: Standing::Member,
-        peer_address_changed: false,
+        peer_address: PeerAddress::Unchanged,
         restore_interrupted: false,
         removal_interrupted: false,
         neighbor: None,
@@ -135,7 +135,8 @@ fn refusals() {
         (standalone().config("service-cidr: 10.43.0.0/16"), "cannot change service-cidr"),
         (standalone().running(false, &[]).config("network: none"), "cannot change network"),
         (member().config("etcd-peer-port: 1"), "cannot change etcd-peer-port"),
-        (member().host(|host| host.peer_address_changed = true), "address has changed"),
+        (member().host(|host| host.peer_address = PeerAddress::Doubtful), "address has changed"),
+        (member().host(|host| host.peer_address = PeerAddress::OtherSource([192, 0, 2, 7].into())), "--node-ip 192.0.2.7"),
         (worker().config("node-name: two"), "cannot change node-name"),
         (standalone().host(|host| host.has_workloads = true).config("node-name: two"), "cannot change node-name"),
         (standalone().host(|host| host.neighbor = Some("/real".into())), "--data-dir /real"),
@@ -160,4 +161,22 @@ fn a_new_hostname_does_not_rename_the_node() {
 fn an_interrupted_restore_is_never_taken_for_a_new_host() {
     let host = Host { restore_interrupted: true, ..fresh().host };
     assert_eq!(plan(&Intent::Up, &Sources::default().config().unwrap(), None, &host), Err(Refusal::RestoreInterrupted));
+}
+
+#[test]
+fn the_cluster_keeps_its_endpoint_when_its_first_member_moves() {
+    let moved =
+        |case: Case, last| case.host(|host| host.peer_address = PeerAddress::Moved([192, 0, 2, last].into())).plan().unwrap().identity;
+    let identity = Some(moved(member(), 1));
+    assert_eq!(moved(Case { identity, ..member() }, 2).endpoint.as_deref(), Some(URL));
+}
+
+#[test]
+fn a_witness_stays_one() {
+    let Plan { mut identity, steps } = fresh().join(URL).config("control-plane: true\nwitness: true").plan().unwrap();
+    assert_eq!(steps[0], Step::JoinWitness(URL.into()));
+    identity.joined = Some(Joined::default());
+    let witness = || Case { identity: Some(identity.clone()), ..member() };
+    assert!(witness().plan().unwrap().identity.witness);
+    assert_eq!(witness().join(URL).config("control-plane: true").plan(), Err(Refusal::WitnessChange));
 }

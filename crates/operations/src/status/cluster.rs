@@ -28,6 +28,26 @@ pub async fn members(node: &Installation, members: &[Member]) -> Vec<Check> {
     futures::future::join_all(members.iter().map(check)).await
 }
 
+pub fn quorum(members: &[Member]) -> Option<Check> {
+    let voters: Vec<&Member> = members.iter().filter(|member| !member.is_learner).collect();
+    let remedy = match voters.iter().any(|member| member.witness().is_some()) {
+        true => "Add a control plane: oxikube token --control-plane",
+        false => "Add a third control plane, or a witness: oxikube token --witness",
+    };
+    (voters.len() == 2).then(|| Check::warning("quorum", format!("etcd has two members, so losing either stops the API. {remedy}")))
+}
+
+fn version(own: &Installation, nodes: &[Node]) -> Check {
+    let release = |node: &Node| node.status.as_ref()?.node_info.as_ref()?.kubelet_version.parse::<api::release::Release>().ok();
+    match nodes.iter().filter(|node| release(node).is_some_and(|release| release != own.release())).count() {
+        0 => Check::of("kubernetes", Ok(own.release().to_string())),
+        count => Check::warning(
+            "kubernetes",
+            format!("{}, but {count} node(s) differ. To finish a change, repeat `oxikube upgrade --kubernetes-version`", own.release()),
+        ),
+    }
+}
+
 pub async fn checks(node: &Installation) -> Vec<Check> {
     let ready = async {
         let client = probe::connect(&node.kubeconfig()).await?;
@@ -37,9 +57,9 @@ pub async fn checks(node: &Installation) -> Vec<Check> {
         Ok(client) => client,
         Err(error) => return vec![Check::of("api server", Err(error))],
     };
-    let mut checks = vec![Check::of("api server", if node.is_control_plane() { node.own_url() } else { node.endpoint() })];
+    let mut checks = vec![Check::of("api server", node.api_url())];
     match tokio::time::timeout(TIMEOUT, nodes(node, &client)).await.context("the API server does not respond").flatten() {
-        Ok(nodes) => checks.extend(nodes.iter().map(|node| Check::of("node", accepts_pods(node)))),
+        Ok(nodes) => checks.extend(nodes.iter().map(|node| Check::of("node", accepts_pods(node))).chain([version(node, &nodes)])),
         Err(error) => checks.push(Check::of("nodes", Err(error))),
     }
     if probe::stages(node).contains(&Stage::Dns) {

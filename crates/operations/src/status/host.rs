@@ -15,11 +15,14 @@ const LOW_DISK_BYTES: u64 = 1 << 30;
 const EXPIRY_WARNING_DAYS: i64 = 28;
 
 pub async fn checks(node: &Installation, is_running: bool) -> Vec<Check> {
-    let socket = node.runtime_socket();
-    let runtime = Runtime::connect(&socket).await.map(|_| socket.display().to_string());
-    let mut checks =
-        vec![Check::of("runtime", runtime), Check::of("cgroups", preflight::cgroups()), Check::of("disk", disk(&node.layout.data))];
-    if is_running && !node.config.has_external_cni() {
+    let mut checks = Vec::new();
+    if !node.is_witness() {
+        let socket = node.runtime_socket();
+        let runtime = Runtime::connect(&socket).await.map(|_| socket.display().to_string());
+        checks.extend([Check::of("runtime", runtime), Check::of("cgroups", preflight::cgroups())]);
+    }
+    checks.push(Check::of("disk", disk(&node.layout.data)));
+    if is_running && !node.is_witness() && !node.config.has_external_cni() {
         checks.push(Check::of("packet filter", firewall()));
     }
     checks.push(certificates(node, base::clock::now()).unwrap_or_else(|error| Check::of("certificates", Err(error))));

@@ -4,6 +4,7 @@ mod cluster;
 mod host;
 
 use anyhow::{Context, Result, anyhow};
+use api::release::Release;
 use node_state::identity::Role;
 use node_state::report::{Check, ComponentStatus, Health, Member, Readiness, Report, State};
 use node_state::{Installation, installation, notes};
@@ -16,6 +17,8 @@ pub struct Status {
     pub healthy: bool,
     pub node: String,
     pub role: Role,
+    pub witness: bool,
+    pub kubernetes_version: Release,
     pub cluster_id: Option<String>,
     pub checks: Vec<Check>,
     pub components: Vec<ComponentStatus>,
@@ -35,12 +38,14 @@ pub async fn collect(node: &Installation) -> Status {
     checks.extend(report.checks.into_values().flatten());
     let (members, host, cluster) =
         tokio::join!(cluster::members(node, &report.members), host::checks(node, is_running), cluster::checks(node));
-    checks.extend([members, host, cluster].concat());
+    checks.extend(members.into_iter().chain(cluster::quorum(&report.members)).chain(host).chain(cluster));
     checks.extend(node.is_control_plane().then(|| steps::backups::automatic::check(node)));
     Status {
         healthy: checks.iter().all(|check| check.status != Health::Failed),
         node: node.name().to_owned(),
         role: node.identity.role,
+        witness: node.is_witness(),
+        kubernetes_version: node.release(),
         cluster_id: node.identity.cluster_id.clone(),
         checks,
         components: report.components,

@@ -21,6 +21,7 @@ pub mod support_bundle;
 pub mod take_over;
 pub mod token;
 pub mod up;
+pub mod upgrade;
 pub mod version;
 pub mod why;
 

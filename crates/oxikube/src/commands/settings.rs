@@ -22,6 +22,7 @@ fn parse(shape: Shape, text: &str) -> anyhow::Result<Value> {
 
 fn flag(key: &'static Key) -> Arg {
     let help = match (key.default)() {
+        _ if key.name == node_state::config::VERSION_KEY => format!("{} [default: {}]", key.help, api::release::Release::DEFAULT),
         Value::String(default) => format!("{} [default: {default}]", key.help),
         Value::Number(default) => format!("{} [default: {default}]", key.help),
         Value::Array(_) => format!("{} (repeatable)", key.help),

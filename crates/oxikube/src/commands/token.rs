@@ -17,6 +17,9 @@ pub struct Options {
     /// Print the command for a control plane. It is valid for two hours, or until the next one is printed
     #[arg(long)]
     control_plane: bool,
+    /// Print the command for a witness: a voting etcd member that runs no pods. It is valid for as long
+    #[arg(long, conflicts_with = "control_plane")]
+    witness: bool,
     #[command(flatten)]
     directories: Directories,
 }
@@ -26,6 +29,8 @@ pub async fn run(options: Options) -> Result<()> {
     let mut command = token::join_command(&node, options.ttl).await?;
     if options.control_plane {
         command = format!("{command} {}", token::control_plane_flags(&node).await?);
+    } else if options.witness {
+        command = format!("{command} {}", token::witness_flags(&node).await?);
     }
     say!("{command}");
     Ok(())

@@ -62,6 +62,11 @@ pub async fn run<const IS_JOIN: bool>(options: Options<IS_JOIN>) -> Result<()> {
 
 pub async fn print_summary(node: &Installation, steps: &[Step]) -> Result<()> {
     let hint = |arguments| hints::command(&node.layout, arguments);
+    if node.is_witness() {
+        node_state::notes::read(&node.layout).iter().for_each(|note| say!("\nNote: {note}"));
+        say!("\nThis host is a witness of the cluster at {}. To remove it: {}", node.endpoint()?, hint("leave"));
+        return Ok(());
+    }
     hints::after_start(node).iter().for_each(|note| say!("\nNote: {note}"));
     if !node.is_control_plane() {
         say!("\nThis host is node {} of the cluster at {}. To remove it: {}", node.name(), node.endpoint()?, hint("leave"));
@@ -70,6 +75,9 @@ pub async fn print_summary(node: &Installation, steps: &[Step]) -> Result<()> {
     steps::epoch::advice(&steps::epoch::last_known(node)).iter().for_each(|advice| say!("\nWarning: {advice}"));
     shortcut::offer(&node.layout);
     say!("\nYour cluster is ready. To use it:\n\n{}", hints::first_use(&node.layout));
+    if let Some(ip) = node.config.api_vip {
+        say!("In a kubeconfig for another host, set the server to {}\n", steps::etcd_config::url(ip, node.config.apiserver_bind_port));
+    }
     if node.config.dashboard {
         say!("Dashboard: {} (sign in with a bearer token)\n", steps::shared_dashboard::url(node)?);
     }

@@ -1,6 +1,7 @@
 //! `oxikube version`.
 
-use kubelet::node::info::{KUBELET_VERSION, architecture};
+use api::release::Release;
+use kubelet::node::info::architecture;
 use serde_json::json;
 use steps::say;
 
@@ -17,11 +18,19 @@ pub fn run(options: &Options) {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("OXIKUBE_COMMIT"));
     let platform = format!("{}/{}", std::env::consts::OS, architecture());
     let capabilities = operations::capabilities::OWN;
+    let (default, releases) = (Release::DEFAULT.git_version(), Release::all().map(String::from).collect::<Vec<_>>());
+    let settings: Vec<&str> = node_state::config::KEYS.iter().map(|key| key.name).collect();
     match options.output {
-        Format::Text => say!("Version:    {version}\nCommit:     {commit}\nKubernetes: {KUBELET_VERSION}\nPlatform:   {platform}"),
+        Format::Text => say!(
+            "Version:    {version}\nCommit:     {commit}\nKubernetes: {default}\nSupported:  {}\nPlatform:   {platform}",
+            releases.join(", ")
+        ),
         Format::Json => say!(
             "{:#}",
-            json!({"version": version, "commit": commit, "kubernetes": KUBELET_VERSION, "platform": platform, "capabilities": capabilities})
+            json!({
+                "version": version, "commit": commit, "kubernetes": default, "kubernetesVersions": releases, "platform": platform,
+                "capabilities": capabilities, "settings": settings,
+            })
         ),
     }
 }

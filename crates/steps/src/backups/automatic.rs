@@ -1,6 +1,7 @@
 //! Backups on a schedule and before upgrades, and their line in `oxikube status`.
 
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
@@ -57,17 +58,22 @@ pub fn check(node: &Installation) -> Check {
 }
 
 /// Size and modification time: hashing the binary would slow every start.
-fn binary_stamp() -> Option<(u64, i64)> {
-    std::fs::metadata("/proc/self/exe").ok().map(|metadata| (metadata.len(), metadata.mtime()))
+fn binary_stamp(binary: &Path) -> Option<(u64, i64)> {
+    std::fs::metadata(binary).ok().map(|metadata| (metadata.len(), metadata.mtime()))
 }
 
 /// Whether another binary opened the datastore last. This detects an upgrade of a stopped node, such as by a reboot.
 pub fn binary_changed(layout: &Layout) -> bool {
-    layout::read_json(&layout.binary_stamp_file()).ok().flatten() != binary_stamp()
+    layout::read_json(&layout.binary_stamp_file()).ok().flatten() != binary_stamp(crate::binary::OWN.as_ref())
 }
 
 pub fn record_binary(layout: &Layout) {
-    if let Err(error) = layout::write_json(&layout.binary_stamp_file(), &binary_stamp()) {
+    expect_binary(layout, crate::binary::OWN.as_ref());
+}
+
+/// The backup for an upgrade to `binary` has been taken.
+pub fn expect_binary(layout: &Layout, binary: &Path) {
+    if let Err(error) = layout::write_json(&layout.binary_stamp_file(), &binary_stamp(binary)) {
         tracing::warn!("the next start will take another pre-upgrade backup: {error:#}");
     }
 }

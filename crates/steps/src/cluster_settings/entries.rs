@@ -50,9 +50,10 @@ impl Entry {
     }
 }
 
+/// Without the Kubernetes version, which no single node may change (`crate::cluster_version`).
 pub fn of(node: &Installation) -> Result<Entries> {
     let mut entries = Entries::new();
-    for (name, value) in node.sources.values()?.entries() {
+    for (name, value) in node.sources.values()?.entries().into_iter().filter(|(name, _)| name != config::VERSION_KEY) {
         let key = config::key(arg_name(&name));
         let is_per_host = key.is_some_and(|key| key.shape == Shape::Args) && name.split('=').any(|flag| PER_HOST.contains(&flag));
         if config::scope(arg_name(&name)) != Some(Scope::Cluster) || is_per_host || key.is_some_and(|key| (key.default)() == value) {

@@ -56,6 +56,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     let reason = |name| match name {
         "v" | "logging-format" | "log-level" | "log-outputs" => Some("all components share one log, whose verbosity -v sets"),
         "kube-api-qps" | "oom-score-adj" => Some("all components share one process and its connection to the API server"),
+        "emulated-version" => Some("all components have the cluster's Kubernetes version"),
         _ => None,
     };
     names.filter_map(|(key, name)| Some(format!("--{key} {name} has no effect: {}.", reason(name)?))).collect()
@@ -83,7 +84,9 @@ const APISERVER_MANAGED: &str = "advertise-address client-ca-file data-dir etcd-
 fn apiserver_args(node: &Installation) -> Result<apiserver::Options> {
     let config = &node.config;
     node_state::installation::encryption::validate(config)?;
-    let options: apiserver::Options = parse("kube-apiserver-arg", &applied::args(node, &config.kube_apiserver_arg)?, APISERVER_MANAGED)?;
+    let mut options: apiserver::Options =
+        parse("kube-apiserver-arg", &applied::args(node, &config.kube_apiserver_arg)?, APISERVER_MANAGED)?;
+    options.emulated_version = node.release();
     options.check().map_err(anyhow::Error::msg).context("--kube-apiserver-arg")?;
     Ok(options)
 }
@@ -93,6 +96,7 @@ pub fn apiserver(node: &Installation) -> Result<apiserver::Options> {
     let pki = |name: &str| Some(node.layout.pki().join(name));
     let mut options = apiserver::Options {
         shares_process: true,
+        hostname: Some(node.name().to_owned()),
         disable_resource_metrics: !config.has(Addon::MetricsServer),
         secure_port: config.apiserver_bind_port,
         advertise_address: Some(node.address()?),
@@ -115,6 +119,9 @@ pub fn apiserver(node: &Installation) -> Result<apiserver::Options> {
     }
     if !is_set("authorization-mode") && !is_set("authorization-config") {
         options.auth.authorization_mode = vec!["Node".into(), "RBAC".into()];
+    }
+    if options.features().has(api::features::Gate::UnknownVersionInteroperabilityProxy) {
+        options.peer_ca_file = options.peer_ca_file.take().or_else(|| pki("ca.crt"));
     }
     options.admission.ingress_check = Some(ingress::warnings);
     options.auth.node_isolation = Some(apiserver::node_isolation::NodeIsolation {
@@ -160,11 +167,16 @@ pub fn controller_manager(node: &Installation) -> Result<controllers::Options> {
         service-account-private-key-file service-cluster-ip-range use-service-account-credentials";
     let (config, pki) = (&node.config, node.layout.pki());
     let mut options: controllers::Options = parse(KEY, &applied::args(node, &config.kube_controller_manager_arg)?, MANAGED)?;
+    options.emulated_version = node.release();
     // The supervisor runs the election.
     options.leader_elect = false;
     // The first mention of a controller decides, so the operator's list takes precedence.
     options.controllers.extend(controllers::FOR_JOINING.iter().map(|name| (*name).to_owned()));
     options.controllers.extend(config.has(Addon::Servicelb).then(|| "service-lb-controller".to_owned()));
+    options.load_balancer_pool.extend(&config.load_balancer_pool);
+    // A volume must not move before its node is fenced.
+    options.disable_force_detach_on_timeout |=
+        config.fast_failover && !has_arg(&config.kube_controller_manager_arg, "disable-force-detach-on-timeout");
     options.allocate_node_cidrs |= !has_arg(&config.kube_controller_manager_arg, "allocate-node-cidrs");
     options.cluster_cidr = config.pod_network_cidr.iter().copied().collect();
     options.service_cluster_ip_range = config.service_cidr.iter().copied().collect();
@@ -186,6 +198,7 @@ pub fn scheduler(node: &Installation) -> Result<(scheduler::Options, Option<Docu
     let config = &node.config;
     let mut options: scheduler::Options =
         parse("kube-scheduler-arg", &applied::args(node, &config.kube_scheduler_arg)?, "kubeconfig leader-elect")?;
+    options.emulated_version = node.release();
     let document = config.kube_scheduler.as_ref().map(Document::new).transpose()?;
     if let Some(document) = &document {
         ensure!(options.config.is_none(), "use either --kube-scheduler-arg config or a KubeSchedulerConfiguration document, not both");
@@ -200,6 +213,7 @@ pub fn kube_proxy(node: &Installation, addresses: &[IpAddr]) -> Result<proxy::Co
     const MANAGED: &str = "bind-address cleanup cluster-cidr hostname-override init-only kubeconfig master proxy-mode write-config-to";
     let (config, args) = (&node.config, &applied::args(node, &node.config.kube_proxy_arg)?);
     let mut options: proxy::Options = parse("kube-proxy-arg", args, MANAGED)?;
+    options.emulated_version = node.release();
     options.cluster_cidr = config.pod_network_cidr.to_string();
     options.proxy_mode = json!(config.proxy_mode).as_str().unwrap_or_default().to_owned();
     let file = args.iter().filter(|arg| arg_name(arg) == "config").find_map(|arg| input_file(arg));
@@ -268,6 +282,7 @@ pub fn kubelet(node: &Installation, addresses: &[IpAddr]) -> Result<kubelet::Opt
         }
         options.defaults.patch(kubelet::Given::of(&Value::Object(fields)).context("KubeletConfiguration")?);
     }
+    options.emulated_version = node.release();
     options.hostname_override = Some(node.name().to_owned());
     options.node_ip = addresses.to_vec();
     options.node_external_ip = config.external_ips()?;

@@ -37,3 +37,26 @@ fn upstream_kinds_override_our_defaults() {
     assert_eq!(components::kube_proxy(&node, &[]).unwrap().conntrack.min, 5);
     assert_eq!(components::scheduler(&node).unwrap().0.leader_elect_resource_name, "own");
 }
+
+#[test]
+fn every_component_has_the_clusters_version() {
+    let old = node("kubernetes-version: 1.34\nkube-apiserver-arg: emulated-version=1.36");
+    let versions = [
+        components::apiserver(&old).unwrap().emulated_version,
+        components::controller_manager(&old).unwrap().emulated_version,
+        components::scheduler(&old).unwrap().0.emulated_version,
+        components::kubelet(&old, &[]).unwrap().emulated_version,
+    ];
+    assert_eq!(versions.map(String::from), ["1.34"; 4]);
+    assert!(components::warnings(&old.config).concat().contains("emulated-version has no effect"));
+}
+
+#[test]
+fn gates_are_checked_against_another_version() {
+    for component in ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"] {
+        let node = node(&format!("{component}-arg: feature-gates=HPAGeneration=true"));
+        let check = |minor| crate::cluster_version::check(&node, api::release::Release::of(minor));
+        check(37).unwrap();
+        assert!(format!("{:#}", check(36).expect_err(component)).contains("newer than Kubernetes 1.36"), "{component}");
+    }
+}

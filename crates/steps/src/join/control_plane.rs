@@ -33,6 +33,9 @@ pub async fn join(node: &mut Installation, request: &Config, found: &Found) -> R
     servers::remember(&layout, &found.endpoint, &servers);
     let urls: Vec<String> =
         peers.iter().filter(|peer| **peer != address).map(|peer| etcd_config::url(*peer, node.config.etcd_client_port)).collect();
+    if node.is_witness() {
+        crate::agent::check_witness_support(&admin).await?;
+    }
     // The first control plane may restart before it responds.
     let conversion = kubeadm::objects::config_map("kube-system", REQUEST, json!({}));
     retry(&admin, async || objects::apply(&admin, conversion.clone()).await).await?;
@@ -44,7 +47,7 @@ pub async fn join(node: &mut Installation, request: &Config, found: &Found) -> R
         // An earlier member at this address has lost its data, or never started.
         etcd.dismiss(&own).await?;
         etcd.remove_abandoned_learners().await?;
-        etcd.add(node.name(), &own).await
+        etcd.add(&node.member_name(), &own).await
     };
     let (_, members) = retry(&admin, add).await?;
     node.identity.joined.get_or_insert_default().members = members;

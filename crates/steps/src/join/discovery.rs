@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use api::core::v1::{ConfigMap, Node};
+use api::release::{Release, UnknownRelease};
 use client::{Api, Client};
 pub use kubeadm::discovery::url;
 use kubeadm::discovery::{Advice, Believed, cluster_info, credentials, of_file};
@@ -20,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 const ADVICE: Advice = Advice { line: "oxikube token", status: "oxikube status" };
 /// Cluster-wide settings that workers need besides kubeadm's. Every node and bootstrap token can read them.
-const FOR_NODES: &[&str] = &["disable"];
+const FOR_NODES: &[&str] = &["disable", "api-vip", "load-balancer-pool", "pod-encryption", "fast-failover"];
 
 /// A verified cluster.
 pub struct Found {
@@ -39,15 +40,18 @@ pub struct Settings {
     pub id: Option<String>,
     /// Only those that differ from the defaults.
     pub values: Values,
+    /// The Kubernetes version of workers.
+    pub release: Result<Release, UnknownRelease>,
 }
 
 impl Settings {
     /// The ConfigMap's data. `podNetwork` and `storePorts` are what nodes of format 1 read.
     pub fn encode(node: &Installation) -> Result<Value> {
-        let (config, all) = (&node.config, json!(node.config));
+        // As they were written: a joining control plane compares them with the shared settings by their spelling.
+        let (config, all) = (&node.config, json!(node.sources.values()?));
         let kubeadm = json!({
             "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration", "clusterName": "kubernetes",
-            "controlPlaneEndpoint": node.endpoint()?.trim_start_matches("https://"), "kubernetesVersion": "v1.36.0",
+            "controlPlaneEndpoint": node.endpoint()?.trim_start_matches("https://"), "kubernetesVersion": node.release().git_version(),
             "networking": { "dnsDomain": config.service_dns_domain, "podSubnet": config.pod_network_cidr, "serviceSubnet": config.service_cidr },
         });
         Ok(json!({
@@ -74,7 +78,15 @@ impl Settings {
         ];
         let values = values.into_iter().chain(FOR_NODES.iter().map(|key| (*key, more[key].clone())));
         let set = values.filter(|(name, value)| !value.is_null() && config::key(name).is_some_and(|key| (key.default)() != *value));
-        Ok(Self { id: data.get("clusterID").cloned(), values: Values(set.map(|(name, value)| (name.to_owned(), value)).collect()) })
+        // A cluster that kubeadm has created may have any version.
+        let version =
+            kubeadm["kubernetesVersion"].as_str().filter(|text| data.contains_key("clusterID") || text.parse::<Release>().is_ok());
+        let release = version.map_or(Ok(Release::UNRECORDED), str::parse);
+        Ok(Self {
+            id: data.get("clusterID").cloned(),
+            release,
+            values: Values(set.map(|(name, value)| (name.to_owned(), value)).collect()),
+        })
     }
 }
 

@@ -6,7 +6,7 @@ pub mod discovery;
 pub mod rejoin;
 pub mod worker;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use node_state::Installation;
 use node_state::config::{self, Config, Scope, Shape};
 use node_state::identity::Joined;
@@ -25,9 +25,8 @@ pub async fn prepare(node: &mut Installation, url: &str) -> Result<Found, Vec<an
             .push(anyhow!("{path} exists, so this host is a node of another cluster. Run `kubeadm reset`, or choose another --config-dir"));
     }
     if node.config.control_plane != node.config.certificate_key.is_some() {
-        problems.push(anyhow!(
-            "--control-plane and --certificate-key must be set together; `oxikube token --control-plane` prints the whole command"
-        ));
+        let flag = if node.is_witness() { "--witness" } else { "--control-plane" };
+        problems.push(anyhow!("{flag} and --certificate-key must be set together; `oxikube token {flag}` prints the whole command"));
     }
     discovery::wait_for_restart(&node.config, url).await;
     match discovery::discover(&node.config, url, (!was_member).then_some(node.name())).await {
@@ -50,6 +49,7 @@ fn inherit(node: &mut Installation, found: &Found, url: &str) -> Result<()> {
         );
     }
     let mut sources = config::Sources { inherited: found.settings.values.clone(), ..node.sources.clone() };
+    sources.record_release(found.settings.release.clone().context("this binary cannot serve the cluster's version")?);
     if node.is_control_plane() {
         ensure!(
             found.settings.id.is_some(),

@@ -77,7 +77,7 @@ pub fn start(layout: &Layout, command: &[&str]) -> Result<()> {
             "{} is masked, or is your own unit and does not run this node with --foreground. Remove it, or use --unset service",
             path.display()
         );
-        let binary = std::env::current_exe().context("locating the oxikube binary")?;
+        let binary = crate::binary::installed_binary()?;
         if origin != Some(Origin::Packaged) || !file::package_fits(&binary, layout) {
             if origin == Some(Origin::Packaged) {
                 // `enable` would keep the link to the packaged unit, which breaks when the package is removed.
