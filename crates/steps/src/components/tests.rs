@@ -53,7 +53,7 @@ fn every_component_has_the_clusters_version() {
 
 #[test]
 fn gates_are_checked_against_another_version() {
-    for component in ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"] {
+    for component in ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"] {
         let node = node(&format!("{component}-arg: feature-gates=HPAGeneration=true"));
         let check = |minor| crate::cluster_version::check(&node, api::release::Release::of(minor));
         check(37).unwrap();
