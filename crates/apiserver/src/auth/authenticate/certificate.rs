@@ -99,11 +99,9 @@ mod tests {
 
     #[test]
     fn the_uid_needs_its_gate() {
-        let (file, ca) = (tempfile::NamedTempFile::new().unwrap(), pki::Authority::create("ca", clock::now()).unwrap());
-        std::fs::write(&file, &ca.certificate_pem).unwrap();
-        let request = pki::Request::from_pem(include_bytes!("testdata/uid.csr")).unwrap();
-        let pem = ca.sign_request(&request, &["client auth".into()], 3600, clock::now()).unwrap();
-        let peer = PeerCertificates([pki::Certificate::from_pem(&pem).unwrap().der].into());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, include_str!("testdata/ca.crt")).unwrap();
+        let peer = PeerCertificates([pki::Certificate::from_pem(include_str!("testdata/uid.crt")).unwrap().der].into());
         let uid = |reads_uid| Certificates::new(file.path(), Histogram::new([]), reads_uid).unwrap().user(&peer).unwrap().uid.clone();
         assert_eq!([true, false].map(uid), ["id-7", ""]);
     }
