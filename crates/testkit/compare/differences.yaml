@@ -61,6 +61,7 @@
   - 'generated *StorageClass *volumeBindingMode: "" |'
   - 'generated *Autoscaler *.policies: [] |'
   - 'generated *spec.conversion: {} |'
+  - 'generated *spec.conversion.strategy: null |'
   - 'generated *spec.healthCheckNodePort: -1 |'
 - reason: as in earlier oxikube releases, an update ignores deletion fields, and these parts of a CRD are accepted
   patterns:
@@ -75,11 +76,13 @@
   patterns:
   - 'generated *: [] | .code | 20* | 422 *Forbidden: * be set'
   - 'generated *.dependencies: {} | .code | 201'
+  - 'generated *StorageClass *update parameters: {} | .code | 200'
   - 'generated v1/Pod *spec.overhead: {} | .code | 201'
 - reason: without StrictIPCIDRValidation we still refuse CIDRs and cluster IPs that programs read in different ways
   patterns:
   - 'generated *must not have leading 0s in IP or prefix'
   - 'generated *must not have an IPv4-mapped'
+  - 'generated *.except: ["::ffff:'
   - 'generated v1/Service *spec.clusterIP*010.0.0.1'
   - 'generated v1/Service *spec.clusterIP*::ffff:'
 - reason: changed metadata is validated in full on every update; upstream skips generateName and finalizer names on some
@@ -98,6 +101,7 @@
   patterns:
   - 'generated * | .code | 422 * | 500 '
   - 'generated v1/PersistentVolume #1* spec.flexVolume'
+  - 'generated *allowedTopologies: [{},{}] *causes.allowedTopologies[0]'
   - 'generated *lientConfig.service.name*causes.*lientConfig.service.name'
   - 'generated *StorageClass *allowedTopologies* | .code | 20* | 422 *Duplicate value'
   - 'generated *StorageClass *update allowedTopologies.0.* | .code | * | null'
@@ -106,11 +110,56 @@
 - reason: a RuntimeClass's overhead is rounded like the pod's, with which it is compared
   patterns:
   - 'generated *.overhead.podFixed.cpu | "1m"'
+- reason: an update that stores nothing new keeps the generation; upstream counts dropped and empty fields in some kinds
+  patterns:
+  - 'generated *update *: [] | .body.metadata.generation | 1 | 2'
+  - 'generated *update *: {} | .body.metadata.generation | 1 | 2'
+  - 'generated *update *caBundle: "" | .body.metadata.generation | 1 | 2'
+  - 'generated *EndpointSlice *deprecatedTopology* | .body.metadata.generation | 1 | 2'
+  - 'generated *ResourceSlice *update spec.* | .body.metadata.generation | 1 | 2'
+- reason: we drop a claim's tolerations without DRADeviceTaints, as upstream does from 1.35 on
+  patterns:
+  - 'ResourceClaim*spec.devices.requests.0.*.tolerations'
+- reason: we refuse a device's capacity that is negative or absent
+  patterns:
+  - 'generated *ResourceSlice *.code | 422 {"spec.devices[0].capacity[a].value"'
+- reason: workloads that oxikube 0.3.0 stored still get pods, and its kubelets can still report their status
+  patterns:
+  - 'rules Pod *MountOption, metadata.ownerReferences'
+  - 'rules Pod status *requests.cpu: 0 => status.qosClass'
+- reason: sign is also a method of a quantity, as upstream documents it
+  patterns:
+  - 'cel "quantity(self).sign()'
 
 # Gaps
+- reason: generateName is checked or reset differently in a few kinds
+  patterns:
+  - 'generated *APIService *metadata.generateName: * | .code | 20'
+  - 'generated *IPAddress *metadata.generateName: * | .code | 20'
+  - 'generated *CustomResourceDefinition *metadata.generateName: * | .code | 20'
+  - 'generated *metadata.generateName: ".." | .code | 422'
+  - 'generated flowcontrol* status *.body.metadata.generateName'
+- reason: the field of a policy's type checking warning is not parsed
+  patterns:
+  - 'generated *invalid JSONPath'
+- reason: a claim's allocationTimestamp is kept without DRADeviceBindingConditions
+  patterns:
+  - 'generated *status status.allocation.allocationTimestamp'
+- reason: 1.34 adds a format error to an empty driver or handler, and shows a value's type when its CEL rule fails
+  patterns:
+  - 'causes.* | "[Required] Required value; " | *RFC 1123 subdomain*Required value'
+  - 'RuntimeClass *causes.handler | "[Required]'
+  - 'custom-resources {"ruled"*causes.spec.ruled'
+  - 'custom-resources {"word":"abc"}*causes.spec.word'
+- reason: managed fields differ for a null list, and for the default of a dropped image volume
+  patterns:
+  - '.f:requestMappings | absent'
+  - 'ResourceClaim status *.f:conditions | absent'
+  - 'Pod spec.volumes.*.f:image.'
 - reason: our types cannot tell an absent required struct or time from an empty one
   patterns:
   - 'generated *scaleIO.secretRef | {} | absent'
+  - 'generated apps/v1/* spec: {"selector":{}*causes.spec.template.metadata.labels'
   - 'generated *lastTransitionTime | "0001-01-01T00:00:00Z" | absent'
   - 'generated apps/v1/* spec.selector*causes.spec.template.metadata.labels'
   - 'generated apps/v1/DaemonSet *causes.spec.selector | "Required value" | absent'
@@ -129,6 +178,8 @@
   - 'generated *EndpointSlice *update addressType*causes.endpoints[0].addresses* | absent'
   - 'generated *causes.*.definitions[a].* | absent'
   - 'generated *causes.*.adminAccess | absent'
+  - 'generated *Job *update spec.manualSelector*causes.spec.template.metadata.labels[batch.'
+  - 'generated *status metadata.finalizers*causes.metadata.finalizers[0] | * | absent'
 - reason: Go encodes an unset list or pointer as null; we omit it or send an empty list
   patterns:
   - '| absent | null'

@@ -119,11 +119,13 @@ impl KubernetesService {
     /// The ServiceCIDR that says what the flag says (controlplane/controller/defaultservicecidr). It may get a second family later.
     async fn range(&self) -> Result<(), kube::Error> {
         let api: Api<ServiceCIDR> = Api::all(self.client.clone());
-        let wanted: Vec<&str> = self.options.service_cluster_ip_range.split(',').map(str::trim).collect();
+        // A ServiceCIDR accepts only the canonical spelling, and the flag any.
+        let canonical = |text: &str| text.trim().parse::<ipnet::IpNet>().map_or_else(|_| text.to_owned(), |net| net.trunc().to_string());
+        let wanted: Vec<String> = self.options.service_cluster_ip_range.split(',').map(canonical).collect();
         if let Some(mut found) = api.get_opt("kubernetes").await? {
             let cidrs = found.spec.get_or_insert_default().cidrs.get_or_insert_default();
-            if cidrs.len() == 1 && wanted.len() == 2 && cidrs[0] == wanted[0] {
-                cidrs.push(wanted[1].to_owned());
+            if cidrs.len() == 1 && wanted.len() == 2 && canonical(&cidrs[0]) == wanted[0] {
+                cidrs.push(wanted[1].clone());
                 api.replace("kubernetes", &PostParams::default(), &found).await?;
             }
             return Ok(());

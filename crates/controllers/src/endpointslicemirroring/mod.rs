@@ -120,7 +120,8 @@ fn slices(endpoints: &Endpoints, subset: &EndpointSubset, max: usize) -> Vec<End
 
 fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
     Endpoint {
-        addresses: vec![address.ip.clone()],
+        // Slices accept only the canonical spelling.
+        addresses: vec![address.ip.parse::<IpAddr>().map_or_else(|_| address.ip.clone(), |ip| ip.to_string())],
         conditions: Some(EndpointConditions { ready: Some(ready), serving: None, terminating: None }),
         hostname: address.hostname.clone(),
         node_name: address.node_name.clone(),
@@ -232,6 +233,12 @@ mod tests {
 
     fn endpoints(subsets: Value) -> Endpoints {
         serde_json::from_value(json!({"metadata": {"name": "db", "namespace": "ns", "uid": "e"}, "subsets": subsets})).expect("endpoints")
+    }
+
+    #[test]
+    fn addresses_become_canonical() {
+        let address = EndpointAddress { ip: "2001:DB8:0::1".into(), ..EndpointAddress::default() };
+        assert_eq!(endpoint(&address, true).addresses, ["2001:db8::1"]);
     }
 
     #[test]

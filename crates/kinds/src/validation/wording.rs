@@ -75,10 +75,10 @@ pub fn reword(errors: &mut FieldErrors, kind: &str, features: &Features) {
             When::Since(change) => features.includes(*change),
         };
         for error in errors.0.iter_mut().filter(|_| applies) {
-            let text = error.to_string();
-            let found = list.iter().zip(&PATTERNS[index]).find(|((start, ..), pattern)| kind.starts_with(start) && pattern.is_match(&text));
-            let Some(text) = found.map(|((.., replacement), pattern)| pattern.replace(&text, *replacement)) else { continue };
-            let Some((path, message)) = text.split_once(": ") else { continue };
+            let original = error.to_string();
+            let rules = list.iter().zip(&PATTERNS[index]).filter(|((start, ..), _)| kind.starts_with(start));
+            let text = rules.fold(original.clone(), |text, ((.., replacement), pattern)| pattern.replace(&text, *replacement).into_owned());
+            let Some((path, message)) = text.split_once(": ").filter(|_| text != original) else { continue };
             error.kind = match message.split(':').next() {
                 Some("Required value") => FieldErrorKind::Required,
                 Some("Forbidden") => FieldErrorKind::Forbidden,

@@ -78,6 +78,8 @@ impl Kind for CustomResourceDefinition {
         }
         let generation = self.metadata.generation;
         let conditions = self.status.get_or_insert_default().conditions.get_or_insert_default();
+        // The other conditions have it only with CRDObservedGenerationTracking.
+        let generation = generation.filter(|_| conditions.iter().any(|condition| condition.observed_generation.is_some()));
         conditions.retain(|condition| condition.type_ != "Terminating");
         conditions.push(CustomResourceDefinitionCondition {
             type_: "Terminating".into(),

@@ -86,7 +86,9 @@ fn by_type(secret: &Secret, errors: &mut FieldErrors) {
             require("username");
             require("password");
         }
-        "kubernetes.io/ssh-auth" => require("ssh-privatekey"),
+        "kubernetes.io/ssh-auth" if data.get("ssh-privatekey").is_none_or(|key| key.0.is_empty()) => {
+            errors.required(&path.key("ssh-privatekey"), "");
+        }
         "kubernetes.io/tls" => {
             require("tls.crt");
             require("tls.key");

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use api::features::Features;
 use api::resource::v1::{AllocatedDeviceStatus, AllocationResult, DeviceRequest, ResourceClaim, ResourceClaimStatus};
 use api::{FieldErrors, Path};
 
@@ -23,7 +22,7 @@ const MAX_IPS: usize = 16;
 /// Driver, pool, device, and the share of it.
 type DeviceId<'a> = (&'a str, &'a str, &'a str, Option<&'a str>);
 
-pub fn changed(errors: &mut FieldErrors, claim: &ResourceClaim, old: &ResourceClaim, features: &Features) {
+pub fn changed(errors: &mut FieldErrors, claim: &ResourceClaim, old: &ResourceClaim) {
     let (path, none) = (Path::new("status"), ResourceClaimStatus::default());
     let (status, old_status) = (claim.status.as_ref().unwrap_or(&none), old.status.as_ref().unwrap_or(&none));
     let requests = claim.spec.as_ref().and_then(|spec| spec.devices.as_ref()?.requests.as_deref()).unwrap_or_default();
@@ -51,12 +50,12 @@ pub fn changed(errors: &mut FieldErrors, claim: &ResourceClaim, old: &ResourceCl
     }
     match (&status.allocation, &old_status.allocation) {
         (Some(_), Some(_)) => immutable(errors, &path.child("allocation"), &status.allocation, &old_status.allocation),
-        (Some(allocation), None) => allocated(errors, &path.child("allocation"), allocation, requests, features),
+        (Some(allocation), None) => allocated(errors, &path.child("allocation"), allocation, requests),
         (None, _) => {}
     }
 }
 
-fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResult, requests: &[DeviceRequest], features: &Features) {
+fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResult, requests: &[DeviceRequest]) {
     let devices = allocation.devices.clone().unwrap_or_default();
     let at = path.child("devices");
     let results = devices.results.as_deref().unwrap_or_default();
@@ -67,9 +66,7 @@ fn allocated(errors: &mut FieldErrors, path: &Path, allocation: &AllocationResul
         parts::device_name(errors, &path.child("device"), &result.device);
         let (wanted, failures) = (result.binding_conditions.as_deref(), result.binding_failure_conditions.as_deref());
         parts::binding_conditions(errors, path, wanted, failures);
-        for (index, toleration) in result.tolerations.iter().flatten().enumerate() {
-            parts::toleration(errors, &path.child("tolerations").index(index), toleration, features);
-        }
+
         share(errors, &path.child("shareID"), result.share_id.as_deref());
         parts::skipped_operations(errors, path, result.skip_node_operations.as_deref());
     });

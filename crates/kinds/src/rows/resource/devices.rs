@@ -36,7 +36,7 @@ pub fn default_spec(spec: &mut ResourceClaimSpec) {
     }
 }
 
-fn default_tolerations(tolerations: &mut Option<Vec<DeviceToleration>>) {
+pub fn default_tolerations(tolerations: &mut Option<Vec<DeviceToleration>>) {
     for toleration in tolerations.iter_mut().flatten() {
         set_text(&mut toleration.operator, "Equal");
     }

@@ -21,7 +21,10 @@ impl Kind for ResourceClaim {
 
     fn default_fields(&mut self, _: &Features) {
         devices::default_spec(self.spec.get_or_insert_default());
-        self.status.get_or_insert_default();
+        let allocation = self.status.get_or_insert_default().allocation.as_mut();
+        for result in allocation.and_then(|allocation| allocation.devices.as_mut()?.results.as_mut()).into_iter().flatten() {
+            devices::default_tolerations(&mut result.tolerations);
+        }
     }
 
     fn prepare_create(&mut self, _: &Features) {
@@ -52,8 +55,8 @@ impl Kind for ResourceClaim {
         immutable(errors, &Path::new("spec"), &self.spec, &old);
     }
 
-    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, features: &Features) {
-        claim_status::changed(errors, self, old, features);
+    fn validate_status_update(&self, old: &Self, errors: &mut FieldErrors, _: &Features) {
+        claim_status::changed(errors, self, old);
     }
 
     fn columns() -> &'static [Column] {

@@ -22,10 +22,6 @@ impl Kind for CSINode {
         ..KindInfo::of::<Self>()
     };
 
-    fn default_fields(&mut self, _: &Features) {
-        self.status.get_or_insert_default();
-    }
-
     spec_and_status!();
 
     fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors, _: &Features) {
