@@ -174,6 +174,8 @@ async fn requests_go_on_in_the_callers_name() {
     assert!(described["paths"].is_object(), "{described}");
     let (_, index) = server.ask(Method::GET, "/openapi/v3", Value::Null).await;
     assert!(index["paths"]["apis/example.com/v1"].is_object(), "{index}");
+    // The aggregator waits only five seconds, and the first request builds the whole document.
+    assert_eq!(other.ask(Method::GET, "/openapi/v2", Value::Null).await.0, 200);
     let (_, described) = server.ask(Method::GET, "/openapi/v2", Value::Null).await;
     assert!(described["definitions"]["com.example.v1.Widget"].is_object() && described["paths"]["/api/v1/pods"].is_object());
     let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
