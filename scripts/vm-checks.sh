@@ -368,6 +368,76 @@ external_runtime() {
     DBUS_SYSTEM_BUS_ADDRESS=unix:path=/nonexistent slices
 }
 
+numa_node() {
+    prints '^0-1$' cat /sys/devices/system/node/online
+    cat >/root/numa.yaml <<EOF
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+cpuManagerPolicy: static
+reservedSystemCPUs: "0"
+topologyManagerPolicy: single-numa-node
+memoryManagerPolicy: Static
+evictionHard: {memory.available: 100Mi}
+reservedMemory: [{numaNode: 0, limits: {memory: 100Mi}}]
+memoryThrottlingFactor: 0.5
+memoryReservationPolicy: TieredReservation
+memorySwap: {swapBehavior: LimitedSwap}
+EOF
+    swapon /dev/vdb
+    mkdir -p /mnt/outer/inner
+    mount -t tmpfs tmpfs /mnt/outer/inner
+    oxikube up --wait 300 --kubernetes-version 1.37 --kubelet-arg config=/root/numa.yaml \
+        --container-runtime-endpoint unix:///run/containerd/containerd.sock
+}
+
+# sized_pod NAME RESOURCES
+sized_pod() {
+    cat >/root/pod.yaml <<EOF
+apiVersion: v1
+kind: Pod
+metadata: {name: $1}
+spec:
+  terminationGracePeriodSeconds: 0
+  volumes: [{name: v, hostPath: {path: /mnt/outer}}]
+  containers:
+  - name: a
+    image: $image
+    command: [sleep, 1d]
+    resources: $2
+    volumeMounts: [{name: v, mountPath: /v, readOnly: true, recursiveReadOnly: IfPossible}]
+EOF
+    eventually k create -f /root/pod.yaml
+}
+
+cgroup_v2_features() {
+    local node=/api/v1/nodes/vm/proxy mode=Enabled
+    sized_pod burstable '{requests: {memory: 64Mi}, limits: {memory: 128Mi}}'
+    k wait --for=condition=Ready pod/burstable --timeout=240s
+    # A reload resets the values that systemd does not know about.
+    systemctl daemon-reload
+    prints "^$((96 << 20))$" k exec burstable -- cat /sys/fs/cgroup/memory.high
+    for group in '' '*burstable.slice' '*burstable.slice/*.slice' '*burstable.slice/*.slice/*.scope'; do
+        prints "^$((64 << 20))$" sh -c "cat /sys/fs/cgroup/kubepods.slice/$group/memory.low"
+    done
+    k get --raw $node/stats/summary | jq -e '[.node, .pods[0], .pods[0].containers[0]] | all(.cpu.psi and .memory.psi and .io.psi and .swap)'
+    prints '^container_pressure_cpu_waiting_seconds_total.container="a"' k get --raw $node/metrics/cadvisor
+    prints '^container_swap_limit_bytes[^ ]* [1-9]' k get --raw $node/metrics/resource
+    # containerd 1 has no recursive read-only mounts.
+    if k exec burstable -- touch /v/inner/file; then mode=Disabled; fi
+    prints "^$mode$" k get pod burstable -o 'jsonpath={.status.containerStatuses[0].volumeMounts[0].recursiveReadOnly}'
+}
+
+# Without the topology manager, the memory would come from node 0, whose only CPU is reserved.
+numa_alignment() {
+    sized_pod wide "{limits: {cpu: 100m, memory: $(awk '/^MemTotal/ {print int($2 * 0.6)}' /proc/meminfo)Ki}}"
+    eventually prints '^TopologyAffinityError$' k get pod wide -o 'jsonpath={.status.reason}'
+    sized_pod aligned '{limits: {cpu: 1, memory: 64Mi}}'
+    k wait --for=condition=Ready pod/aligned --timeout=240s
+    prints '^Cpus_allowed_list:\s1$' k exec aligned -- cat /proc/1/status
+    prints '^Mems_allowed_list:\s1$' k exec aligned -- cat /proc/1/status
+    prints "^$((64 << 20))$" k exec aligned -- cat /sys/fs/cgroup/memory.min
+}
+
 kubeadm_cluster() {
     sysctl -qw net.ipv4.ip_forward=1
     oxikube kubeadm init --ignore-preflight-errors=NumCPU --skip-phases=addon
@@ -411,6 +481,33 @@ host_state() {
 }
 
 # This and the next two run as an ordinary user.
+pod_encryption() {
+    local -x KUBECONFIG=/root/encrypted.conf
+    local node address key
+    printf 'wait: 600\npod-encryption: true\n' >/root/encrypted.yaml
+    oxikube cluster create wg --nodes 2 --config /root/encrypted.yaml
+    on_worker() { oxikube cluster exec wg worker -- "$@"; }
+    routing() { k get node wg-worker -o 'jsonpath={.metadata.annotations.oxikube\.io/pod-routing}'; }
+    fetch() { k exec control-plane -- timeout 10 wget -qO- "http://$1/etc/hostname"; }
+    on_worker nft 'table netdev wire { counter clear {}; counter encrypted {}; chain in { type filter hook ingress device eth0 priority 0;
+        tcp dport 80 counter name clear; udp dport 4789 counter name clear; udp dport 51879 counter name encrypted; }; }'
+    for node in control-plane worker; do
+        eventually k run $node --image=$image --overrides="{\"spec\": {\"nodeName\": \"wg-$node\"}}" --command -- httpd -f -h /
+    done
+    k expose pod worker --port 80
+    k wait --for=condition=Ready pods --all --timeout=240s
+    address=$(k get pod worker -o 'jsonpath={.status.podIP}')
+    eventually prints '^worker$' fetch worker
+    oxikube cluster exec wg control-plane -- curl -fsS -m 60 -o /dev/null "http://$address/bin/busybox"
+    key=$(routing | jq -er .publicKey)
+    on_worker ip link delete oxi.wg
+    eventually prints '^worker$' fetch "$address"
+    [ "$(routing | jq -er .publicKey)" != "$key" ]
+    prints 'packets 0 ' on_worker nft list counter netdev wire clear
+    prints 'packets [1-9]' on_worker nft list counter netdev wire encrypted
+    oxikube cluster delete wg
+}
+
 disposable_create() {
     host_state >~/before
     echo 'wait: 600' >~/slow.yaml
@@ -499,6 +596,80 @@ rootless_delete() {
     oxikube cluster delete dev
     not pgrep -a 'oxikube|pause|containerd-shim'
     not grep . <<<"$(find /sys/fs/cgroup ~/.local/state/oxikube/clusters -mindepth 1 -path '*oxikube*')"
+}
+
+watchdog_is() { prints "^$1\$" cat /sys/class/watchdog/watchdog0/state; }
+
+# A node arms its watchdog only if two others answer. These two are at loopback addresses, where it answers itself.
+fencing_armed() {
+    oxikube up --service --fast-failover --wait 300
+    watchdog_is inactive
+    for number in 2 3; do
+        k create -f - <<<"apiVersion: v1
+kind: Node
+metadata: {name: peer-$number, annotations: {oxikube.io/peer-probe: '10265 00'}}
+status: {addresses: [{type: InternalIP, address: 127.0.0.$number}]}"
+    done
+    k create -f - <<<"apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: writer}
+spec: {selector: {matchLabels: {app: writer}},
+        template: {metadata: {labels: {app: writer}},
+        spec: {terminationGracePeriodSeconds: 1, containers: [{name: main, image: '$image', command: [sleep, 1d]}]}}}"
+    eventually k exec writer-0 -- true
+    eventually watchdog_is active
+    prints '^6$' cat /sys/class/watchdog/watchdog0/timeout
+}
+
+# Here and in fencing_crash, a reset would end the session.
+fencing_restart() {
+    systemctl stop oxikube
+    watchdog_is inactive
+    sleep 15
+    systemctl start oxikube
+    eventually watchdog_is active
+}
+
+fencing_crash() {
+    local container
+    container=$(container_id writer-0)
+    kill -KILL "$(daemon_pid)"
+    sleep 15
+    eventually prints 'resumed the suspended pods' journalctl -u oxikube "_PID=$(daemon_pid)"
+    eventually k exec writer-0 -- true
+    [ "$(container_id writer-0)" = "$container" ]
+    eventually watchdog_is active
+}
+
+fencing_hang() {
+    touch /run/before-hang
+    sync
+    kill -STOP "$(daemon_pid)"
+}
+
+fencing_after_reset() {
+    eventually k exec writer-0 -- true
+    eventually watchdog_is active
+    reset
+    watchdog_is inactive
+}
+
+# The daemon executes the new binary in place, and the previous one restarts the unit after a failure.
+cluster_upgrade() {
+    local container pid
+    run_pod stays
+    container=$(container_id stays)
+    cp /opt/current /opt/newer && echo >>/opt/newer
+    prints 'it was rolled back' not oxikube upgrade /opt/newer --timeout 1s
+    pid=$(property MainPID)
+    [ "$pid" = "$(daemon_pid)" ]
+    cmp /opt/current "/proc/$pid/exe"
+    grep -q '^ExecStart=@/usr/local/bin/oxikube oxikube' $unit
+    prints 'Upgraded 1 node' oxikube upgrade /opt/newer
+    cmp /opt/newer "/proc/$pid/exe"
+    prints 'The cluster runs Kubernetes 1.37' oxikube upgrade --kubernetes-version 1.37
+    [ "$(property MainPID) $(property ActiveState) $(container_id stays)" = "$pid active $container" ]
+    rm /opt/newer
 }
 
 for check; do
