@@ -41,11 +41,13 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
 "#;
 
-/// Keeps connections, as the ingress controller does.
+/// Keeps connections and sets the forwarding headers, as the ingress controller does.
 const NGINX_CONFIGURATION: &str = "worker_processes auto; daemon off; pid DIR/nginx.pid; error_log DIR/error.log;\n\
     events { worker_connections 1024; }\n\
     http { access_log off; keepalive_requests 100000000; upstream web { server ADDRESS:8099; keepalive 64; keepalive_requests 100000000; }\n\
-    server { listen 8098; location / { proxy_pass http://web; proxy_http_version 1.1; proxy_set_header Connection \"\"; } } }\n";
+    server { listen 8098; location / { proxy_pass http://web; proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
+    proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Host $http_host; proxy_set_header X-Forwarded-For $remote_addr;\n\
+    proxy_set_header X-Real-IP $remote_addr; proxy_set_header X-Forwarded-Port $server_port; proxy_set_header X-Forwarded-Proto $scheme; } } }\n";
 
 pub fn run(cluster: &Cluster) -> Result<()> {
     let address = cluster.host.address().to_owned();
@@ -60,18 +62,35 @@ pub fn run(cluster: &Cluster) -> Result<()> {
         }
         None => println!("SKIPPED: DNS beside CoreDNS, which is not installed"),
     }
+    ingress(cluster)
+}
+
+pub fn ingress_only(binary: &std::path::Path) -> Result<()> {
+    ingress(&Cluster::up(binary, "ingre", 5, &["--ingress"])?)
+}
+
+fn ingress(cluster: &Cluster) -> Result<()> {
+    let address = cluster.host.address().to_owned();
     let _server = started(cluster, &["load", "serve", &format!("{address}:{SERVER}")])?;
     cluster.apply(&OBJECTS.replace("ADDRESS", &address))?;
-    let through = |port: u16| measured(cluster, &["http", &format!("{address}:{port}"), CLIENTS]).map(|(rate, _)| rate);
-    let ours = wait::until(Duration::from_secs(20), "the Ingress answers", || through(80))?;
-    let Some(_nginx) = nginx(cluster, &address)? else {
-        println!(
-            "SKIPPED: web traffic beside nginx, which is not installed (Debian's package nginx); the ingress controller answers {ours:.0}/s"
-        );
+    let per_cpu_second = |port: u16, pids: &dyn Fn() -> Result<String>| {
+        let ticks = || pids()?.split_whitespace().map(|pid| crate::cpu_ticks(pid.parse()?)).sum::<Result<u64>>();
+        wait::until(Duration::from_secs(20), "the proxy responds", || {
+            let (before, (rate, _)) = (ticks()?, measured(cluster, &["http", &format!("{address}:{port}"), CLIENTS])?);
+            Ok(rate * DURATION.as_secs_f64() * 100.0 / (ticks()? - before) as f64)
+        })
+    };
+    let Some(nginx) = nginx(cluster, &address)? else {
+        println!("SKIPPED: ingress beside nginx, which is not installed (Debian's package nginx)");
         return Ok(());
     };
-    let nginx = wait::until(Duration::from_secs(20), "nginx answers", || through(NGINX))?;
-    report("web requests through the ingress controller, nginx = 100", through(80)? / nginx * 100.0, "%", 60.0, true);
+    let (master, mut ours, mut theirs) = (nginx.0.id().to_string(), 0.0, 0.0);
+    for _ in 0..2 {
+        ours += per_cpu_second(80, &|| Ok(cluster.pid()?.to_string()))? / 2.0;
+        theirs += per_cpu_second(NGINX, &|| testkit::host::output(cluster.host.command("pgrep").args(["-P", &master])))? / 2.0;
+    }
+    figure("ingress, requests per CPU-second", ours, "");
+    report("the same, nginx = 100", ours / theirs * 100.0, "%", 100.0, true);
     Ok(())
 }
 
@@ -184,7 +203,10 @@ fn get(address: &str) -> Result<u64> {
     stream.set_nodelay(true)?;
     let mut connection = BufReader::new(stream);
     while started.elapsed() < DURATION {
-        let status = exchange(&mut connection, b"GET / HTTP/1.1\r\nHost: web.test\r\n\r\n")?;
+        let status = exchange(
+            &mut connection,
+            b"GET / HTTP/1.1\r\nHost: web.test\r\nUser-Agent: Go-http-client/1.1\r\nAccept-Encoding: gzip\r\n\r\n",
+        )?;
         if status != 200 {
             bail!("{address} answered {status}");
         }
