@@ -44,7 +44,7 @@ help:
 	@echo "make sim           run the datastore's deterministic simulation (SEEDS=1000; SEED=N traces one seed)"
 	@echo "make sim-cluster   run the control plane's deterministic simulation (SEEDS=1000; SEED=N traces one seed)"
 	@echo "make fuzz          fuzz each decoder (FUZZ_SECONDS=60)"
-	@echo "make bench         run the benchmarks (BENCH=api runs only the comparison with upstream's API server)"
+	@echo "make bench         run the benchmarks (BENCH=api, scale or failover runs one; see docs/performance.md)"
 	@echo "make spec          compare with upstream's OpenAPI document and fixtures (OXIKUBE_SPEC=DIR)"
 
 INSTALLED = $(or $(wildcard $(PREFIX)/bin/oxikube),$(BINARY))
