@@ -15,8 +15,6 @@ use kube::api::ListParams;
 use node_state::layout::Layout;
 use node_state::servers::{remember, write_down};
 
-pub(crate) use self::nodes::Failover;
-
 /// Control planes come and go seldom, and nobody is told of it.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 

@@ -2,7 +2,7 @@
 
 use std::future::ready;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -16,19 +16,12 @@ use node_state::report::{Check, Health};
 use node_state::{Installation, layout};
 
 use crate::access::{self, Access, Part};
-use crate::supervisor::Supervisor;
+use crate::supervisor::{Failover, Supervisor};
 
 const DETECTION: &str = "failure-detection";
 const FENCING: &str = "fencing";
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 const NAMES_SHOWN: usize = 5;
-
-/// Outlives the restarts of the components that use it.
-#[derive(Default)]
-pub struct Failover {
-    pub peers: Peers,
-    agent: OnceLock<Arc<Agent>>,
-}
 
 /// Only a node that is the whole host may reset it unasked. Test hosts, disposable nodes and containers share theirs.
 fn watchdog_device(node: &Installation) -> Option<PathBuf> {

@@ -6,7 +6,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -45,7 +45,7 @@ pub struct Supervisor(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    failover: crate::failover::Failover,
+    failover: Failover,
     report: watch::Sender<Report>,
     exit: watch::Sender<Option<Exit>>,
     refresh: Notify,
@@ -53,6 +53,13 @@ struct Shared {
     components: Mutex<Vec<(&'static str, Tasks, JoinHandle<()>)>>,
     /// The tasks of each component's current run.
     running: Mutex<BTreeMap<&'static str, Tasks>>,
+}
+
+/// The state of failure detection and fencing, which outlives the restarts of the components that use it.
+#[derive(Default)]
+pub struct Failover {
+    pub peers: failover::Peers,
+    pub agent: OnceLock<Arc<failover::fencing::Agent>>,
 }
 
 impl Supervisor {
@@ -137,7 +144,7 @@ impl Supervisor {
         });
     }
 
-    pub fn failover(&self) -> &crate::failover::Failover {
+    pub fn failover(&self) -> &Failover {
         &self.0.failover
     }
 
