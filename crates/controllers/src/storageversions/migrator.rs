@@ -154,8 +154,9 @@ impl Controller for Migrator {
     }
 
     async fn reconcile(&self, key: &String) -> Result<Next> {
-        // The cache may not know yet that it is over.
-        match Api::<StorageVersionMigration>::all(self.client.clone()).get_opt(key).await? {
+        // The cache may not know yet that it is over. The role allows list, but not get.
+        let by_name = ListParams::default().fields(&format!("metadata.name={key}"));
+        match Api::<StorageVersionMigration>::all(self.client.clone()).list(&by_name).await?.items.pop() {
             Some(migration) if !is_over(&migration) => self.migrate(migration).await,
             _ => Ok(Next::Done),
         }
