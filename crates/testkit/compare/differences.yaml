@@ -45,6 +45,8 @@
   - 'gates /metrics | .AllBeta |'
   - 'gates /metrics | .CSIMigrationPortworx |'
   - 'gates /metrics | .WatchListClient |'
+  - 'gates /metrics | .EventedPLEG |'
+  - 'gates /metrics | .PodLogsQuerySplitStreams |'
 - reason: as in earlier oxikube releases, an empty value gets the default
   patterns:
   - 'generated *spec.volumeMode: "" |'
@@ -130,8 +132,20 @@
 - reason: sign is also a method of a quantity, as upstream documents it
   patterns:
   - 'cel "quantity(self).sign()'
+- reason: we drop distinctAttribute without DRAConsumableCapacity; 1.34 clears it only in a copy
+  patterns:
+  - 'ResourceClaim *spec.devices.constraints.0.distinctAttribute: '
+- reason: an APIService's condition arrives some time after its creation
+  patterns:
+  - 'generated *APIService *.body.status.conditions | *ServiceNotFound'
 
 # Gaps
+- reason: without its gate, adding a namespace to a claim's dataSourceRef is ignored, not refused
+  patterns:
+  - 'generated v1/PersistentVolumeClaim *update spec.dataSourceRef.namespace* | .code | 200'
+- reason: replacing a projection's absent sources with an empty list raises the generation
+  patterns:
+  - 'Pod *projected.sources: [] | .body.metadata.generation | 2 | 1'
 - reason: generateName is checked or reset differently in a few kinds
   patterns:
   - 'generated *APIService *metadata.generateName: * | .code | 20'
@@ -156,6 +170,8 @@
   - '.f:requestMappings | absent'
   - 'ResourceClaim status *.f:conditions | absent'
   - 'Pod spec.volumes.*.f:image.'
+  - 'Deployment spec.template.spec.volumes.*.f:image.'
+  - 'PersistentVolumeClaim *.f:dataSourceRef.f:apiGroup | absent'
 - reason: our types cannot tell an absent required struct or time from an empty one
   patterns:
   - 'generated *scaleIO.secretRef | {} | absent'
@@ -178,6 +194,7 @@
   - 'generated *EndpointSlice *update addressType*causes.endpoints[0].addresses* | absent'
   - 'generated *causes.*.definitions[a].* | absent'
   - 'generated *causes.*.adminAccess | absent'
+  - 'generated *Service *update spec.clusterIPs: *"None"]*causes.spec.clusterIPs[1] | * | absent'
   - 'generated *Job *update spec.manualSelector*causes.spec.template.metadata.labels[batch.'
   - 'generated *status metadata.finalizers*causes.metadata.finalizers[0] | * | absent'
 - reason: Go encodes an unset list or pointer as null; we omit it or send an empty list
@@ -253,7 +270,6 @@
   - PersistentVolumeClaim *causes.*must match dataSourceRef
   - Pod *causes.spec.dnsConfig.searches
   - Pod *causes.spec.topologySpreadConstraints[0].matchLabelKeys[0]
-  - sweep v1/Pod *causes.spec.ephemeralContainers[0]
   - PriorityClass *causes.preemptionPolicy
   - ResourceClaim status *causes.*must be an allocated device
   - Service *causes.*is not in the valid range
