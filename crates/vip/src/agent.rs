@@ -31,6 +31,8 @@ pub struct Options {
     pub pool: Vec<IpRange>,
     /// What this node's ingress controller serves.
     pub gateways: watch::Receiver<BTreeSet<Forward>>,
+    /// The names of the nodes that fail their probes.
+    pub unreachable: watch::Receiver<Arc<BTreeSet<String>>>,
 }
 
 /// The Services' side of the pool.
@@ -124,7 +126,7 @@ impl Agent {
     async fn reconcile(&mut self) -> host::Result<()> {
         let has_changed = self.net.changed()?;
         let lans = self.lans.take().filter(|_| !has_changed).map_or_else(|| Lan::all(&*self.net), Ok)?;
-        let Options { node_name, addresses, api, pool, gateways } = &self.options;
+        let Options { node_name, addresses, api, pool, gateways, .. } = &self.options;
         let is_pooled = |ip: &IpAddr| pool.iter().any(|range| range.contains(*ip));
         let target = |ip: IpAddr| addresses.iter().copied().find(|own| own.is_ipv4() == ip.is_ipv4());
         let forwards = gateways.borrow().clone().into_iter().filter(|forward| is_pooled(&forward.ip)).chain(*api);
@@ -158,6 +160,7 @@ impl Agent {
         let candidate = Candidate {
             node: self.options.node_name.clone(),
             lease: if self.options.api.is_some_and(|api| api.ip == ip) { API_LEASE.into() } else { lease_name(ip) },
+            unreachable: self.options.unreachable.clone(),
             leases: Api::namespaced(self.client.clone(), NAMESPACE),
             responder: Responder::open(lan, ip).map_err(|error| host::Error::os(format!("open a packet socket for {ip}"), error))?,
         };

@@ -1,5 +1,7 @@
 //! Connects one address's election to its Lease and to the LAN.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::coordination::v1::{Lease, LeaseSpec};
@@ -22,12 +24,17 @@ pub struct Candidate {
     pub lease: String,
     pub leases: Api<Lease>,
     pub responder: Responder,
+    pub unreachable: watch::Receiver<Arc<BTreeSet<String>>>,
+}
+
+fn holder(lease: &Lease) -> &str {
+    lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
 }
 
 fn record(lease: &Lease, node: &str) -> Record {
     Record {
         revision: lease.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or_default(),
-        is_ours: lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()) == Some(node),
+        is_ours: holder(lease) == node,
     }
 }
 
@@ -39,7 +46,7 @@ impl Candidate {
         let ((sender, events), node, mut election) = (watch::channel(None), self.node.clone(), Election::default());
         informer.on_change(move |delta| _ = sender.send_replace(delta.current().map(|lease| record(lease, &node))));
         let has_resigned = tokio::select! {
-            () = self.compete(&mut election, events) => false,
+            () = self.compete(&mut election, &informer, events) => false,
             sent = resign => sent.is_ok(),
         };
         tasks.stop();
@@ -50,17 +57,19 @@ impl Candidate {
         }
     }
 
-    async fn compete(&self, election: &mut Election, mut events: watch::Receiver<Option<Record>>) {
+    async fn compete(&self, election: &mut Election, cache: &Informer<Lease>, mut events: watch::Receiver<Option<Record>>) {
         let start = base::clock::monotonic();
         // Spreads the addresses over the nodes, and makes most of them see the winner before they write.
         let jitter = Duration::from_millis(rand::random_range(0..100));
         let (mut role, mut announced, mut interval) = (Role::Standby, start, Duration::ZERO);
         let mut in_flight: Option<Boxed<'_, Response>> = None;
+        let mut unreachable = self.unreachable.clone();
         loop {
+            let is_holder_down = cache.list().iter().any(|lease| unreachable.borrow().contains(holder(lease)));
             let is_idle = in_flight.is_none();
             let mut requester = None;
             tokio::select! {
-                () = sleep_until(start + election.due() + jitter), if is_idle => {
+                () = sleep_until(start + election.due(is_holder_down) + jitter), if is_idle => {
                     in_flight = Some(Box::pin(self.send(election.send(start.elapsed()))));
                 }
                 Some(response) = async { Some(in_flight.as_mut()?.await) } => {
@@ -68,6 +77,7 @@ impl Candidate {
                     election.receive(response, start.elapsed());
                 }
                 Ok(()) = events.changed() => election.observe(*events.borrow_and_update(), start.elapsed()),
+                Ok(()) = unreachable.changed() => {}
                 frame = self.responder.receive() => match frame {
                     Some(Frame::Request(from)) => requester = Some(from),
                     Some(Frame::Claim(mac)) => {

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 const RENEW: Duration = Duration::from_secs(1);
 /// How long a write makes its author the owner, from when it was sent.
-const VALID: Duration = Duration::from_secs(3);
-/// How long a Lease must stay unchanged before another node takes it. The margin over `VALID` covers clock drift.
+const VALID: Duration = Duration::from_secs(2);
+/// How long a Lease must stay unchanged before another node takes it. It outlasts an etcd election.
 pub const EXPIRY: Duration = Duration::from_millis(3300);
+/// The same if its holder fails its probes, because an election can commit a dead node's last renewal two seconds late.
+/// The margin over `VALID` covers clock drift, so a wrong verdict is safe.
+const SHORT_EXPIRY: Duration = Duration::from_millis(2200);
 /// After requests have failed for this long, the owner's silence says nothing about the owner.
 const OUTAGE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(200);
@@ -62,9 +65,10 @@ impl Election {
     }
 
     /// When to send the next request. Only one may be in flight.
-    pub fn due(&self) -> Duration {
+    pub fn due(&self, is_holder_down: bool) -> Duration {
+        let expiry = if is_holder_down { SHORT_EXPIRY } else { EXPIRY };
         let is_foreign = self.is_current && self.record.is_some_and(|record| !record.is_ours);
-        self.not_before.max(if is_foreign { self.unchanged_since + EXPIRY } else { Duration::ZERO })
+        self.not_before.max(if is_foreign { self.unchanged_since + expiry } else { Duration::ZERO })
     }
 
     pub fn send(&mut self, now: Duration) -> Request {

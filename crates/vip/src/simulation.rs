@@ -122,7 +122,8 @@ impl World {
             if node.in_flight.take_if(|sent| TICK * (self.tick - *sent) > REQUEST_TIMEOUT).is_some() {
                 node.election.receive(Response::Failed, node.clock);
             }
-            if node.in_flight.is_none() && node.election.due() <= node.clock {
+            // Two nodes always believe that the holder is down.
+            if node.in_flight.is_none() && node.election.due(at > 0) <= node.clock {
                 node.in_flight = Some(self.tick);
                 let request = node.election.send(node.clock);
                 self.post(at, Message::Request(self.tick, request));

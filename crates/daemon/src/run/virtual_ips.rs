@@ -27,7 +27,14 @@ pub async fn start(node: &Installation, client: &Client, supervisor: &Supervisor
     if api.is_none() && pool.is_empty() {
         return Ok(vip::cleanup(&*net)?);
     }
-    let options = vip::Options { node_name: node.name().into(), addresses: node.addresses()?, api, pool, gateways: GATEWAYS.subscribe() };
+    let options = vip::Options {
+        node_name: node.name().into(),
+        addresses: node.addresses()?,
+        api,
+        pool,
+        gateways: GATEWAYS.subscribe(),
+        unreachable: supervisor.failover().peers.unreachable(),
+    };
     let client = client.clone();
     let start = move |tasks: base::Tasks| {
         tasks.spawn_critical("virtual IPs", vip::run(options.clone(), client.clone(), net.clone(), tasks.clone()));
