@@ -142,7 +142,7 @@ fn only_admins_share(server: &Cluster, worker: &Cluster, archive: &str) -> Resul
         for endpoint in ["10250/images/sync", "6443/api/v1/nodes/node-1/proxy/images/sync", "6443/api/v1/namespaces/kube-system/configmaps"]
         {
             let mut curl = worker.host.command("curl");
-            curl.args(["-sk", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "-d", "[]"]).args(credentials);
+            curl.args(["-sk", "--http1.1", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "-d", "[]"]).args(credentials);
             let status = output(curl.arg(format!("https://{}:{endpoint}", server.host.address())))?;
             ensure!(status == "403" || (status == "401" && credentials.is_empty()), "{endpoint} with {:?}: {status}", credentials.first());
         }
