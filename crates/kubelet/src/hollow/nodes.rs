@@ -179,7 +179,9 @@ impl Nodes {
                 tokio::time::sleep_until(started + LEASE_PERIOD / groups * group).await;
                 futures::stream::iter((group..count).step_by(groups as usize))
             });
-            due.flatten().for_each_concurrent(WORKERS.max((count / groups) as usize), |number| self.renew_lease(number)).await;
+            // Only shared connections need a limit.
+            let limit = (self.fleet.options.connections == super::Connections::Shared).then(|| (count / groups).max(128) as usize);
+            due.flatten().for_each_concurrent(limit, |number| self.renew_lease(number)).await;
             tokio::time::sleep_until(started + LEASE_PERIOD).await;
         }
     }
